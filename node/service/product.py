@@ -1,4 +1,4 @@
-"""Defines the declaration by which a product plugs into the node. Each product has one in its product.py."""
+"""Defines the declaration by which a product plugs into the node, and what the products' servicers share."""
 
 from __future__ import annotations
 
@@ -7,28 +7,35 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple, TypeVar, cast
 
 from kibubu.feed.v1 import feed_pb2
+from kibubu.payments.v1.payments_pb2 import Outcome
 from kibubu.raft.v1 import raft_pb2
 from prometheus_client.registry import Collector
 
 from node.consensus.contract import Consensus
-from node.payments.kinds import KindTerms
+from node.ledger.statuses import PaymentStatus
+from node.payments import pin as pin_rules
+from node.payments.kinds import PIN_ALONE, KindTerms
+from node.service.accounts.status import is_locked
 from node.service.api_keys.keys import Keys
 from node.service.approvals.maker_checker import Policy
+from node.service.approvals.proposals import Proposals
 from node.service.config import NodeConfig
 from node.service.operations.kinds import OrderKind
 from node.service.operations.operations import Operations
 from node.service.operations.parties import Delegation
 from node.service.payments.extensions import MerchantNotes, OrderMaker, OriginalFinder, ReversalFinder
 from node.service.payments.holdings import Holdings
+from node.service.payments.order import Order
 from node.service.payments.parties import PartyFinder
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.rules import PaymentRule
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
-from node.service.rpc.guard import Guard
+from node.service.rpc.guard import Guard, Servicer
 from node.service.rpc.raft_waits import ReadBarrier
 from node.service.rpc.roles import Permissions
 from node.service.settings.documents import Describer, Rule
+from node.service.settings.key_ring import keyed_hash
 from node.service.supervision import Job
 from node.storage.batch_codec import OpenBatch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
@@ -53,6 +60,34 @@ class NodeParts(NamedTuple):
         if build not in self.built:
             self.built[build] = build(self)
         return cast("T", self.built[build])
+
+
+def pin_attempt(view: LedgerView, ledger: int, account: int, pin: str, *purpose: bytes) -> Order:
+    """Return the order that checks a PIN like a payment's, so that the attempt is counted and logged.
+
+    A retry with the same `purpose` and PIN is the same attempt, and one with another PIN is a new attempt.
+    """
+    attempt_id = view.key_ring.try_id(
+        lambda key: int.from_bytes(keyed_hash(key, *purpose, pin_rules.verifier(key, account, pin)))
+    )
+    return Order(attempt_id, PIN_ALONE, ledger, 0, account, account)
+
+
+class ProductServicer(Servicer):
+    """The base class of a product's gRPC servicer, which is built from the node's parts."""
+
+    def __init__(self, parts: NodeParts) -> None:
+        self._parts, self._view, self._store = parts, parts.view, parts.view.store
+        self._guard, self._barrier, self._admission = parts.guard, parts.barrier, parts.admission
+        self._proposals = Proposals(self._store, parts.admission, parts.view.time_ns)
+
+    async def _check_pin(self, currency: str, account: int, pin: str, *purpose: bytes) -> Outcome:
+        """Make a `pin_attempt`. Guesses are not counted while the PIN is locked, so a retry then confirms none."""
+        order = pin_attempt(self._view, self._view.tariffs.ledger_of(currency), account, pin, *purpose)
+        outcome = await self._parts.pipeline.decide(order, pin)
+        if not outcome.status and is_locked(self._store, account):
+            return Outcome(status=PaymentStatus.PIN_LOCKED, status_name=PaymentStatus.PIN_LOCKED.name.lower())
+        return outcome
 
 
 class PaymentType(NamedTuple):
@@ -101,7 +136,7 @@ class Service(NamedTuple):
 
 @dataclass(frozen=True)
 class Product:
-    """Everything that a product adds to the node. docs/internals/adding-a-product.md explains the fields."""
+    """Everything that a product.py adds to the node. docs/internals/adding-a-product.md explains the fields."""
 
     holdings: Holdings = Holdings()  # noqa: RUF009 (it is frozen)
     payment_types: Sequence[PaymentType] = ()

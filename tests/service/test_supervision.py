@@ -232,7 +232,7 @@ async def test_paused_partner_payments_book_a_resolution_but_do_not_time_out(nod
 
 async def test_debts_are_charged_and_repaid_across_pages_of_the_index(tmp_path, monkeypatch):
     monkeypatch.setattr("node.service.accounts.sub_accounts.SCANNED_MAX", 4)
-    monkeypatch.setattr("node.products.overdraft.jobs.ACCOUNTS_IN_LOOK_MAX", 1)
+    monkeypatch.setattr("node.products.overdraft.jobs.ACCOUNTS_IN_POLL_MAX", 1)
     lending = Lending.begin(tmp_path)
     with closing(lending.bank):
         debtors = [await lending.borrower() for _ in range(5)]

@@ -16,10 +16,9 @@ from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.currencies import currency_of_ledger
 from kibubu_client.phones import normalised
-from node.ledger import usage
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.documents import KEY_FORM
-from node.ledger.usage import TIER_MASK
+from node.ledger.usage import NO_LIMIT, TIER_MASK
 from node.products.customers.public import CustomerStates
 from node.service import sources
 from node.service.accounts.customer_records import CUSTOMER
@@ -35,6 +34,8 @@ from node.service.rpc.errors import InvalidRequestError
 _OWNER_COLUMNS = [int(one) for one in (Column.LEDGER, Column.KIND, Column.TIER, Column.CREATED_NS)]
 _HOLDERS = frozenset(map(int, HOLDERS))
 _ROWS_AT_ONCE = 256  # Copying rows delays the applying of entries.
+_COLUMNS = [int(one) for one in (Column.LEDGER, Column.KIND, Column.FLAGS, Column.TIER, Column.CREATED_NS)]
+_FROZEN = int(AccountFlag.FROZEN)
 
 
 def account_owners(states: CustomerStates, numbers: Sequence[int]) -> list[pb.AccountOwner]:
@@ -47,17 +48,13 @@ def account_owners(states: CustomerStates, numbers: Sequence[int]) -> list[pb.Ac
         for number, row in store.applied_rows(numbers[first : first + _ROWS_AT_ONCE]).items():
             ledger, kind, tier, created_ns = row.take(_OWNER_COLUMNS).tolist()
             if kind in _HOLDERS:
-                limit_minor = limits_minor.get(tier & usage.TIER_MASK, usage.NO_LIMIT)
+                limit_minor = limits_minor.get(tier & TIER_MASK, NO_LIMIT)
                 owners.append(pb.AccountOwner(
                     account_number=number, ledger=ledger, kind=kind, create_time_ns=created_ns,
                     owner_account=states.first_account(currency_of_ledger(ledger).letters, number),
-                    payment_limit_minor=0 if limit_minor == usage.NO_LIMIT else limit_minor,
+                    payment_limit_minor=0 if limit_minor == NO_LIMIT else limit_minor,
                 ))  # fmt: skip
     return owners
-
-
-_COLUMNS = [int(one) for one in (Column.LEDGER, Column.KIND, Column.FLAGS, Column.TIER, Column.CREATED_NS)]
-_FROZEN = int(AccountFlag.FROZEN)
 
 
 class ComplianceServicer(compliance_pb2_grpc.ComplianceServiceServicer):

@@ -11,7 +11,6 @@ from functools import partial
 
 from kibubu.business.v1 import accounts_pb2 as pb
 from kibubu.business.v1 import common_pb2 as common
-from kibubu.business.v1.accounts_pb2 import ACCOUNT_STATUS_CLOSED, ACCOUNT_STATUS_OPEN, Account, ChangeAccount
 from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_INVALID, REASON_NOT_FOUND, REASON_WRONG_STATE, Party
 from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ, Key
 from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, Operation
@@ -50,6 +49,21 @@ from node.service.rpc.codec import CustomerStatus, customer_status_name
 from node.storage.books.personal_data import Fields
 
 _REGISTRATION_KEY_CHARACTERS = 32
+_NOTHING = CustomerDecision(Answer(OK))
+_REASONS: dict[int, tuple[common.Reason.ValueType, str]] = {
+    CustomerStatus.NUMBER_MALFORMED: (REASON_INVALID, "msisdn"),
+    CustomerStatus.NUMBER_HAS_ACCOUNT: (REASON_WRONG_STATE, "msisdn"),
+    CustomerStatus.NUMBER_HAD_ANOTHER_HOLDER: (REASON_WRONG_STATE, "msisdn"),
+    CustomerStatus.NAME_MALFORMED: (REASON_INVALID, "name"),
+    CustomerStatus.NAME_NOT_ALLOWED: (REASON_INVALID, "name"),
+    CustomerStatus.ID_KIND_NOT_TAKEN: (REASON_INVALID, "id_kind"),
+    CustomerStatus.ID_NUMBER_MALFORMED: (REASON_INVALID, "id_number"),
+    CustomerStatus.BIRTH_DATE_MALFORMED: (REASON_INVALID, "birth_date"),
+    CustomerStatus.TOO_YOUNG: (common.REASON_NOT_ALLOWED, "birth_date"),
+    CustomerStatus.ID_USED_BEFORE: (REASON_WRONG_STATE, "id_number"),
+    PaymentStatus.LANGUAGE_MALFORMED: (REASON_INVALID, "language"),
+    PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT: (common.REASON_DUPLICATE, "idempotency_key"),
+}
 
 
 class Notes(JsonRecord, frozen=True):
@@ -64,10 +78,10 @@ class Notes(JsonRecord, frozen=True):
 
 
 def _personal(fields: Fields, key: str, notes: Notes) -> Notes:
-    is_registration = len(key) == _REGISTRATION_KEY_CHARACTERS
-    convert = (
-        partial(fields.of_registration, bytes.fromhex(key)) if is_registration else partial(fields.of_account, int(key))
-    )
+    if len(key) == _REGISTRATION_KEY_CHARACTERS:
+        convert = partial(fields.of_registration, bytes.fromhex(key))
+    else:
+        convert = partial(fields.of_account, int(key))
     return replace(notes, status_note=convert(notes.status_note), holder_note=convert(notes.holder_note))
 
 
@@ -90,7 +104,7 @@ class Subject(Struct, frozen=True):
     def notes_key(self) -> str:
         return self.customer.registration_id.hex() if self.customer is not None else str(self.account)
 
-    def is_looked_after_by(self, key: Key) -> bool:
+    def is_managed_by(self, key: Key) -> bool:
         """Return whether the account is one of the key's own, or was registered by the key's agent."""
         agent = self.customer.agent_account if self.customer is not None else 0
         return any(own.account_number in (self.account, agent) for own in key.accounts)
@@ -105,10 +119,13 @@ class Holders:
         if request.needs_balance:
             parties.require_reading(self._view, key, subject.account)
         account = self.described(subject)
-        if RIGHT_READ in key.rights and subject.is_looked_after_by(key):
+        if RIGHT_READ in key.rights and subject.is_managed_by(key):
             self.add_notes(account, subject)
         if parties.may_read(self._view, key, subject.account):
-            account.balance.CopyFrom(self._balance(subject.account))
+            row, balance = self._view.store.applied_row(subject.account).tolist(), account.balance
+            balance.current_minor = row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED]
+            balance.reserved_minor = row[Column.DEBITS_PENDING]
+            balance.available_minor = balance.current_minor - balance.reserved_minor
         return pb.GetAccountResponse(account=account)
 
     def find(self, key: Key, party: Party, currency: str = "") -> Subject:
@@ -150,27 +167,13 @@ class Holders:
             return subject.waiting.customer.tier
         return self._states.column(subject.account, Column.TIER) & TIER_MASK
 
-    def _balance(self, account: int) -> pb.Balance:
-        row = self._view.store.applied_row(account).tolist()
-        current_minor, reserved_minor = (
-            row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED],
-            row[Column.DEBITS_PENDING],
-        )
-        return pb.Balance(
-            current_minor=current_minor, reserved_minor=reserved_minor, available_minor=current_minor - reserved_minor
-        )
-
-
-# Decides the changes that a business requests to an account that it manages.
-#
-# A business can never override the operator. It can unfreeze only what it froze itself, and can move a customer only
-# between the two KYC tiers that registration offers.
-
-_NOTHING = CustomerDecision(Answer(OK))
-
 
 class AccountChangeRequest:
-    """Decides one ChangeAccount order against the current ledger. `decided` raises RefusedError if it is refused."""
+    """Decides one ChangeAccount order against the current ledger. `decided` raises RefusedError if it is refused.
+
+    A business can never override the operator. It can unfreeze only what it froze itself, and can move a customer only
+    between the two KYC tiers that registration offers.
+    """
 
     def __init__(self, states: CustomerStates, key: Key, subject: Subject, order: pb.ChangeAccount) -> None:
         self._states, self._key, self._subject, self._order = states, key, subject, order
@@ -190,20 +193,8 @@ class AccountChangeRequest:
 
     def _check(self) -> None:
         order, customer = self._order, self._subject.customer
-        if not self._subject.is_looked_after_by(self._key):
-            raise RefusedError(
-                REASON_FORBIDDEN,
-                "account",
-                "must be one of this API key's accounts, or have been registered by the key's agent",
-            )
-        if customer is not None and not self._holders.notes(self._subject).operation_id:
-            raise RefusedError(
-                REASON_FORBIDDEN, "account", "was not registered through the API, so only the operator can change it"
-            )
-        if customer is not None and self._states.column(customer.agent_account, Column.FLAGS) & SHUT:
-            raise RefusedError(
-                REASON_FORBIDDEN, "account", "the agent that registered this account is frozen or closed"
-            )
+        if rule := self._authority_problem():
+            raise RefusedError(REASON_FORBIDDEN, "account", rule)
         if self._flags & AccountFlag.CLOSED:
             raise RefusedError(REASON_WRONG_STATE, "account", "the account is closed")
         if not 0 <= order.status <= pb.ACCOUNT_STATUS_CLOSED:
@@ -211,11 +202,19 @@ class AccountChangeRequest:
         if order.id_check not in pb.IdCheck.values():
             raise RefusedError(REASON_INVALID, "id_check", "must be verified, unverified or rejected")
         if customer is None and (order.id_check or order.HasField("tier")):
-            raise RefusedError(
-                REASON_FORBIDDEN,
-                "id_check",
-                "only the operator can change the ID check or tier of an account that is not a registered customer's",
-            )
+            rule = "only the operator can change the ID check or tier of an account that is not a registered customer's"
+            raise RefusedError(REASON_FORBIDDEN, "id_check", rule)
+
+    def _authority_problem(self) -> str:
+        """Return why this key may not change the account, or ""."""
+        if not self._subject.is_managed_by(self._key):
+            return "must be one of this API key's accounts, or have been registered by the key's agent"
+        if (customer := self._subject.customer) is None:
+            return ""
+        if not self._holders.notes(self._subject).operation_id:
+            return "was not registered through the API, so only the operator can change it"
+        is_shut = self._states.column(customer.agent_account, Column.FLAGS) & SHUT
+        return "the agent that registered this account is frozen or closed" if is_shut else ""
 
     def _notes(self) -> Notes:
         order, notes = self._order, self._holders.notes(self._subject)
@@ -235,15 +234,11 @@ class AccountChangeRequest:
             offered.append(settings.tier_by_id.get(customer.identity.id_kind, 0))
         tier = order.tier if order.HasField("tier") else offered[-1]
         if not tier or tier not in offered:
-            raise RefusedError(
-                REASON_FORBIDDEN,
-                "tier",
-                "the operator does not offer this tier for this kind of ID and verification status",
-            )
+            rule = "the operator does not offer this tier for this kind of ID and verification status"
+            raise RefusedError(REASON_FORBIDDEN, "tier", rule)
         if self._holders.tier(self._subject) not in (tier, notes.tier or customer.tier):
-            raise RefusedError(
-                REASON_FORBIDDEN, "tier", "the operator has set this account's tier, so only the operator can change it"
-            )
+            rule = "the operator has set this account's tier, so only the operator can change it"
+            raise RefusedError(REASON_FORBIDDEN, "tier", rule)
         return tier
 
     def _of_registration(self, waiting: Registration, tier: int) -> CustomerDecision:
@@ -251,17 +246,15 @@ class AccountChangeRequest:
         if order.status == pb.ACCOUNT_STATUS_CLOSED or order.id_check == pb.ID_CHECK_REJECTED:
             waiting = replace(waiting, expire_time_ns=0)
         elif order.status:
-            raise RefusedError(
-                REASON_WRONG_STATE,
-                "status",
-                "the registration is pending; the account opens when the customer sets a PIN on the phone",
-            )
+            rule = "the registration is pending; the account opens when the customer sets a PIN on the phone"
+            raise RefusedError(REASON_WRONG_STATE, "status", rule)
         phone = self._states.phone(self._subject.currency, customer.msisdn)
         waiting = replace(waiting, customer=replace(customer, tier=tier or customer.tier))
         return CustomerDecision(Answer(OK), [REGISTRATION.command(phone.key, waiting)])
 
     def _of_account(self, notes: Notes) -> CustomerDecision:
         order, is_frozen = self._order, self._flags & AccountFlag.FROZEN
+        suspension = SUSPENSION.read_or_empty(self._states.store, self._subject.account)
         if order.status == pb.ACCOUNT_STATUS_CLOSED:
             raise RefusedError(REASON_FORBIDDEN, "status", "only the operator can close an account")
         if order.status == pb.ACCOUNT_STATUS_OPEN and notes.id_check == pb.ID_CHECK_REJECTED:
@@ -269,8 +262,8 @@ class AccountChangeRequest:
                 REASON_WRONG_STATE, "status", "the account cannot be opened while its holder's ID is rejected"
             )
         if order.status == pb.ACCOUNT_STATUS_FROZEN or order.id_check == pb.ID_CHECK_REJECTED:
-            return self._freeze_again() if is_frozen else self._freeze()
-        return self._thaw() if order.status and is_frozen else _NOTHING
+            return self._freeze_again(suspension) if is_frozen else self._freeze()
+        return self._unfreeze(suspension) if order.status and is_frozen else _NOTHING
 
     def _freeze(self) -> CustomerDecision:
         account = self._subject.account
@@ -279,53 +272,31 @@ class AccountChangeRequest:
         suspension = SUSPENSION.command(account, Suspension(self._key.business, (self._key.key_id,)))
         return CustomerDecision(Answer(OK, notice=notice), [suspension], [frozen])
 
-    def _suspension(self) -> Suspension:
-        return SUSPENSION.read_or_empty(self._states.store, self._subject.account)
-
-    def _freeze_again(self) -> CustomerDecision:
+    def _freeze_again(self, suspension: Suspension) -> CustomerDecision:
         """Record a second key that freezes the account.
 
         Otherwise a leaked key could freeze the account first, and so keep the power to unfreeze it.
         """
-        suspension = self._suspension()
         if suspension.business != self._key.business:
             return _NOTHING
-        key_ids = tuple(dict.fromkeys((*suspension.key_ids, self._key.key_id)))[:2]
-        return CustomerDecision(
-            Answer(OK), [SUSPENSION.command(self._subject.account, replace(suspension, key_ids=key_ids))]
-        )
+        shared = replace(suspension, key_ids=tuple(dict.fromkeys((*suspension.key_ids, self._key.key_id)))[:2])
+        return CustomerDecision(Answer(OK), [SUSPENSION.command(self._subject.account, shared)])
 
-    def _thaw(self) -> CustomerDecision:
-        account, suspension = self._subject.account, self._suspension()
+    def _unfreeze(self, suspension: Suspension) -> CustomerDecision:
+        account = self._subject.account
         if suspension.business != self._key.business:
             raise RefusedError(REASON_FORBIDDEN, "status", "only the operator can unfreeze this account")
         if set(suspension.key_ids) - {self._key.key_id} and RIGHT_APPROVE not in self._key.rights:
             sentence = "another key froze this account, so unfreezing it needs the right to approve"
             raise RefusedError(REASON_FORBIDDEN, "status", sentence)
-        thawed = Command(change_flags=ChangeFlags(account_number=account, remove=AccountFlag.FROZEN))
-        return CustomerDecision(Answer(OK), [SUSPENSION.command(account, Suspension())], [thawed])
-
-
-_REASONS: dict[int, tuple[common.Reason.ValueType, str]] = {
-    CustomerStatus.NUMBER_MALFORMED: (common.REASON_INVALID, "msisdn"),
-    CustomerStatus.NUMBER_HAS_ACCOUNT: (common.REASON_WRONG_STATE, "msisdn"),
-    CustomerStatus.NUMBER_HAD_ANOTHER_HOLDER: (common.REASON_WRONG_STATE, "msisdn"),
-    CustomerStatus.NAME_MALFORMED: (common.REASON_INVALID, "name"),
-    CustomerStatus.NAME_NOT_ALLOWED: (common.REASON_INVALID, "name"),
-    CustomerStatus.ID_KIND_NOT_TAKEN: (common.REASON_INVALID, "id_kind"),
-    CustomerStatus.ID_NUMBER_MALFORMED: (common.REASON_INVALID, "id_number"),
-    CustomerStatus.BIRTH_DATE_MALFORMED: (common.REASON_INVALID, "birth_date"),
-    CustomerStatus.TOO_YOUNG: (common.REASON_NOT_ALLOWED, "birth_date"),
-    CustomerStatus.ID_USED_BEFORE: (common.REASON_WRONG_STATE, "id_number"),
-    PaymentStatus.LANGUAGE_MALFORMED: (common.REASON_INVALID, "language"),
-    PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT: (common.REASON_DUPLICATE, "idempotency_key"),
-}
+        unfrozen = Command(change_flags=ChangeFlags(account_number=account, remove=AccountFlag.FROZEN))
+        return CustomerDecision(Answer(OK), [SUSPENSION.command(account, Suspension())], [unfrozen])
 
 
 class _AccountKind(OrderKind):
     def __init__(self, states: CustomerStates, log: DecisionLog) -> None:
         self._states, self._log, self._holders = states, log, Holders(states)
-        self._turn = asyncio.Lock()  # `DecisionLog` rejects concurrent updates of one agent's daily count.
+        self._deciding = asyncio.Lock()  # `DecisionLog` rejects concurrent updates of one agent's daily count.
         self.prepare = self._log_decision
 
     @abstractmethod
@@ -336,7 +307,7 @@ class _AccountKind(OrderKind):
         if operation.order.HasField("register_customer"):  # This applies if the registration is refused.
             phones = (normalised(operation.order.register_customer.msisdn, own.currency) for own in key.accounts)
             operation.registration_id = refused_registration_id(next(filter(None, phones), ""))
-        async with self._turn:
+        async with self._deciding:
             answer = self._log.first_answer(fingerprint)
             answer = answer or await self._log.answer(fingerprint, self._decide(key, operation, fingerprint.key))
         if answer.status:
@@ -345,18 +316,18 @@ class _AccountKind(OrderKind):
         if operation.registration_id:
             operation.registration_id = fingerprint.key
 
-    def _complete(self, key: Key, operation: Operation, party: common.Party) -> None:
+    def _complete(self, key: Key, operation: Operation, party: Party) -> None:
         operation.state = STATE_COMPLETED
         try:
             subject = self._holders.find(key, party)
         except RefusedError:  # The order cancelled a pending registration.
-            operation.account.CopyFrom(Account(party=party, status=ACCOUNT_STATUS_CLOSED))
+            operation.account.CopyFrom(pb.Account(party=party, status=pb.ACCOUNT_STATUS_CLOSED))
             operation.account.party.account_number = 0  # It is the caller's own value, and would reveal a name.
             return
         operation.account.CopyFrom(self._holders.described(subject))
         if subject.customer is not None:
             operation.registration_id = subject.customer.registration_id
-        if subject.is_looked_after_by(key):
+        if subject.is_managed_by(key):
             self._holders.add_notes(operation.account, subject)
             operation.account_number = subject.customer.agent_account if subject.customer else subject.account
 
@@ -367,7 +338,7 @@ class RegisterCustomerKind(_AccountKind):
         order, agents = operation.order.register_customer, [own for own in key.accounts if own.kind == "agent"]
         if not agents:
             raise RefusedError(
-                common.REASON_FORBIDDEN, "agent", "registering a customer requires an API key with an agent account"
+                REASON_FORBIDDEN, "agent", "registering a customer requires an API key with an agent account"
             )
         local = (own for own in agents if country_of(normalised(order.msisdn, own.currency)) == region_of(own.currency))
         agent = next(local, agents[0])
@@ -384,13 +355,13 @@ class RegisterCustomerKind(_AccountKind):
     def begin(self, draft: Draft, key: Key, operation: Operation) -> None:
         order = operation.order.register_customer
         order.ClearField("identity")  # Other keys can read operations, and an ID number can reset a PIN.
-        self._complete(key, operation, common.Party(kind="msisdn", number=order.msisdn))
+        self._complete(key, operation, Party(kind="msisdn", number=order.msisdn))
 
 
 class ChangeAccountKind(_AccountKind):
     def _decide(self, key: Key, operation: Operation, decision_id: bytes) -> CustomerDecision:
         order = operation.order.change_account
-        only_unfreezes = order == ChangeAccount(account=order.account, status=ACCOUNT_STATUS_OPEN)
+        only_unfreezes = order == pb.ChangeAccount(account=order.account, status=pb.ACCOUNT_STATUS_OPEN)
         if not (only_unfreezes and RIGHT_APPROVE in key.rights):
             parties.require(key, RIGHT_PAY_OUT)
         return AccountChangeRequest(self._states, key, self._holders.find(key, order.account), order).decided()

@@ -53,6 +53,9 @@ from node.storage.books.ledger_store import LedgerStore
 
 DAY_NS = DAY_S * NS
 _LOCKED, _TEMPORARY = int(AccountFlag.PIN_LOCKED), int(AccountFlag.PIN_TEMPORARY)
+_BUSINESSES = (AccountKind.TILL, AccountKind.PAYBILL)
+AUTHOR = "kibubu"
+ID_USED = Answer(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
 
 
 class Phone(Struct, frozen=True, gc=False):
@@ -186,10 +189,9 @@ class CustomerStates:
     def holders_of(self, typed_id_number: str) -> list[int]:
         """Return the open accounts whose current ID has this number."""
         number = read_id_number(typed_id_number)
-        kinds = (
-            (one.letters, Identity(kind, number, "")) for one in self.store.currencies for kind in ID_KINDS if number
-        )
-        return sorted({self._holder(claim) for one in kinds for claim in claims_on(self.store, *one)} - {0})
+        identities = [Identity(kind, number, "") for kind in ID_KINDS if number]
+        found = (claims_on(self.store, one.letters, each) for one in self.store.currencies for each in identities)
+        return sorted({self._holder(claim) for claims in found for claim in claims} - {0})
 
     def first_account(self, currency: str, account: int) -> int:
         """Return the lowest number among this account and the open accounts that have the same ID."""
@@ -227,9 +229,6 @@ class CustomerStates:
         return CURRENCIES[currency].clock.date_of(self.view.time_ns())
 
 
-_BUSINESSES = (AccountKind.TILL, AccountKind.PAYBILL)
-
-
 def profile_of(states: CustomerStates, phone: Phone, as_of_ns: int) -> payments_pb2.Profile:
     view, standing, account = states.view, states.of_phone(phone), phone.account
     if not account:
@@ -260,16 +259,6 @@ def _pin_state(row: list[int]) -> payments_pb2.PinState.ValueType:
     return payments_pb2.PIN_STATE_TEMPORARY if row[Column.FLAGS] & _TEMPORARY else payments_pb2.PIN_STATE_CHOSEN
 
 
-# Logs a decision about a customer: its records, commands and response go into one log entry.
-#
-# A decision is made on the applied state and submitted without awaiting in between. It is rejected, and certainly not
-# applied, while another change to the same record or account is in flight. Of many concurrent guesses only one is
-# therefore evaluated, and a new PIN can never overtake a block.
-
-AUTHOR = "kibubu"
-ID_USED = Answer(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
-
-
 class CustomerDecision(Struct, frozen=True):
     """The response to a customer's request, with the records and commands to log for it."""
 
@@ -296,7 +285,12 @@ def refused(status: int) -> CustomerDecision:
 
 
 class DecisionLog:
-    """Logs decisions about customers, and finds the original response for a retry."""
+    """Logs decisions about customers, and finds the original response for a retry.
+
+    A decision is made on the applied state and submitted without awaiting in between. It is rejected, and certainly not
+    applied, while another change to the same record or account is in flight. Of many concurrent guesses only one is
+    therefore evaluated, and a new PIN can never overtake a block.
+    """
 
     def __init__(self, view: LedgerView, admission: Admission, guard: Guard) -> None:
         self._view, self._admission, self._guard = view, admission, guard

@@ -34,7 +34,7 @@ class HoldRenewals:
                 try:
                     if transaction is not None:
                         await transaction.commit(self._parts.admission)
-                except ServiceError:  # As after a refusal, the next look finds the report again.
+                except ServiceError:  # As after a refusal, the next poll finds the report again.
                     return
 
     def _due(self) -> list[int]:

@@ -23,7 +23,6 @@ from node.ledger.records import TRANSFER
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import PaymentStatus
 from node.ledger.tiers import NS
-from node.payments import pin as pin_rules
 from node.payments.kinds import OF_OWN_ACCOUNT
 from node.payments.plan import derived_id
 from node.products.fraud_reports import jobs
@@ -31,33 +30,31 @@ from node.products.fraud_reports.rules import cases, holds, payouts
 from node.products.fraud_reports.rules.holds import HOLDS_MAX
 from node.protection import DAY_NS, Reach, may_lack_pin, reach
 from node.protection_settings import Protection
-from node.service.accounts import status
 from node.service.accounts.customer_records import CUSTOMER
 from node.service.accounts.identity import read_id_number
-from node.service.accounts.status import is_closed
+from node.service.accounts.status import block_mark, is_closed
 from node.service.accounts.suspense import suspense_account
-from node.service.approvals.proposals import Proposals
 from node.service.approvals.staff_rules import HOLDERS, kind_of
 from node.service.limits import ID_TRIES_MAX, PERMIT_S
 from node.service.payments import pin_orders, waits
 from node.service.payments.fraud_reports import REPORT, REPORTER, FraudReport
-from node.service.payments.order import OK, Order, Signing
+from node.service.payments.order import OK, Signing
 from node.service.payments.view import LedgerView
-from node.service.product import NodeParts
+from node.service.product import NodeParts, ProductServicer, pin_attempt
 from node.service.records.codecs import TEXT_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType, always
 from node.service.records.transaction import Transaction
 from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.codec import CustomerStatus, customer_status_name, id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError, UnknownOutcomeError
-from node.service.rpc.guard import Servicer, leader_only
+from node.service.rpc.guard import leader_only
 from node.service.rpc.roles import ANALYST, CARE
 from node.service.settings.key_ring import keyed_hash
 
-# Checks the PIN or the ID number with which a customer reports by phone.
-#
-# Many people know a customer's ID number. It therefore counts only while a thief may have taken the PIN away, and only
-# once in 30 days. Every refusal of it looks the same, so a caller learns nothing about the wallet or the number.
+ATTEMPTS_MAX = 6  # The ledger refuses an attempt if a payment takes the money first.
+PHONE_LENGTH_MAX = 20
+_PIN, _ID_NUMBER, _STAFF = "pin", "id_number", "staff"
+COMMENT_BYTES_MAX = 500
 
 
 class WrongIdNumbers(JsonRecord, frozen=True):
@@ -83,10 +80,8 @@ async def check_pin(
     view, purpose = parts.view, b"report %b %b" % (request.request_id, other_phone.encode())
     if not account:
         return report_response(PaymentStatus.PAYER_NOT_FOUND)
-    try_id = view.key_ring.try_id(
-        lambda key: int.from_bytes(keyed_hash(key, purpose, pin_rules.verifier(key, account, request.pin)))
-    )
-    order = Order(try_id, OF_OWN_ACCOUNT, view.store.columns.item(account, Column.LEDGER), 0, account, account)
+    order = pin_attempt(view, view.store.columns.item(account, Column.LEDGER), account, request.pin, purpose)
+    order = replace(order, terms=OF_OWN_ACCOUNT)
     if other_phone:
         order = pin_orders.from_other_phone(view, replace(order, signing=Signing(ignores_block=True)), other_phone)
     outcome = await parts.pipeline.decide(order, request.pin)
@@ -102,7 +97,11 @@ async def check_pin(
 async def check_id_number(
     parts: NodeParts, request: pb.ReportFraudRequest, account: int, phone: str, *, may_count: bool
 ) -> pb.ReportFraudResponse:
-    """Check an ID number. Each calling phone and each wallet has a few attempts a day."""
+    """Check an ID number. Each calling phone and each wallet has a few attempts a day.
+
+    Many people know a customer's ID number. It therefore counts only while a thief may have taken the PIN away, and
+    only once in 30 days. Every refusal of it looks the same, so a caller learns nothing about the wallet or the number.
+    """
     view, transaction = parts.view, Transaction(parts.view.store, parts.view.time_ns(), "customer")
     if not (typed := read_id_number(request.id_number)):
         return report_response(CustomerStatus.ID_NUMBER_MALFORMED)
@@ -124,11 +123,6 @@ async def check_id_number(
     if not await transaction.commit(parts.admission):
         raise NotAppliedError("the ledger refused the attempt; try again")
     return report_response(CustomerStatus.ID_NUMBER_WRONG, ID_TRIES_MAX - len(of_phone) - 1)
-
-
-ATTEMPTS_MAX = 6  # The ledger refuses an attempt if a payment takes the money first.
-PHONE_LENGTH_MAX = 20
-_PIN, _ID_NUMBER, _STAFF = "pin", "id_number", "staff"
 
 
 def settings_of(view: LedgerView, ledger: int) -> Protection | None:
@@ -209,10 +203,8 @@ class ReportFiling:
                 return checked
         async with self._writing:
             if draft.proof == _ID_NUMBER:
-                earlier, phone = (
-                    cases.made_by(store, account),
-                    draft.caller or normalised(request.msisdn, request.currency),
-                )
+                earlier = cases.made_by(store, account)
+                phone = draft.caller or normalised(request.msisdn, request.currency)
                 may_count = _filed(draft, earlier) is not None or _reach(view, settings, draft, earlier).secures
                 may_count = may_count and not is_closed(store, account)
                 checked = await check_id_number(self._parts, request, account, phone, may_count=may_count)
@@ -266,10 +258,8 @@ class ReportFiling:
         block, writes, transfers = [], transaction.commands(), transaction.transfers
         number = derived_id(report.account, f"fraud report {report.request_ids[0]}").to_bytes(16)
         if report.has_blocked and self._store.remembered(number) is None:
-            command = raft_pb2.Command(
-                request_id=number, block_account=raft_pb2.BlockAccount(account_number=report.account)
-            )
-            block = [command, status.block_mark(self._store, report.account)]
+            action = raft_pb2.BlockAccount(account_number=report.account)
+            block = [raft_pb2.Command(request_id=number, block_account=action), block_mark(self._store, report.account)]
         if not block and not writes:
             return True
         groups = [*[(1, 0)] * len(block), (len(writes), len(transfers) // TRANSFER.itemsize)]
@@ -302,30 +292,26 @@ class ReportFiling:
         return response
 
 
-COMMENT_BYTES_MAX = 500
-
-
-class FraudReportsServicer(Servicer, fraud_reports_pb2_grpc.FraudReportsServiceServicer):
+class FraudReportsServicer(ProductServicer, fraud_reports_pb2_grpc.FraudReportsServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
-        self._parts, self._view, self._store, self._guard = parts, parts.view, parts.view.store, parts.guard
+        super().__init__(parts)
         self._writing = parts.shared(jobs.writing_lock)
         self._filing = ReportFiling(parts, self._writing)
-        self._proposals = Proposals(self._store, parts.admission, parts.view.time_ns)
 
     @leader_only
     async def ReportFraud(self, request: pb.ReportFraudRequest, context: Any) -> pb.ReportFraudResponse:
-        await self._parts.barrier()
+        await self._barrier()
         role = role_of(context.auth_context())
         is_staff = role in (CARE, ANALYST) or (role == "operator" and request.account_number)
         staff = person_of(context.auth_context()) if is_staff else ""
         return await self._filing.take(request, staff, is_by_analyst=role == ANALYST)
 
     async def ListFraudReports(self, request: pb.ListFraudReportsRequest, context: Any) -> pb.ListFraudReportsResponse:
-        await self._parts.barrier()
+        await self._barrier()
         return await asyncio.to_thread(cases.listed_reports, self._view, request)
 
     async def GetFraudReport(self, request: pb.GetFraudReportRequest, context: Any) -> pb.GetFraudReportResponse:
-        await self._parts.barrier()
+        await self._barrier()
         report = await self._in_full(request.number)
         return pb.GetFraudReportResponse(found=report is not None, report=report)
 
@@ -341,7 +327,7 @@ class FraudReportsServicer(Servicer, fraud_reports_pb2_grpc.FraudReportsServiceS
                 raise InvalidRequestError(f"comment: must be at most {COMMENT_BYTES_MAX} bytes")
             if len(request.spared_accounts) > HOLDS_MAX:
                 raise InvalidRequestError(f"spared_accounts: must be at most {HOLDS_MAX}")
-            await self._parts.barrier()
+            await self._barrier()
             analyst = person_of(context.auth_context())
             for _ in range(ATTEMPTS_MAX):
                 transaction = Transaction(self._store, self._view.time_ns(), analyst)
@@ -357,7 +343,7 @@ class FraudReportsServicer(Servicer, fraud_reports_pb2_grpc.FraudReportsServiceS
         request_id, maker = id_from_bytes(request.request_id, "request_id"), person_of(context.auth_context())
         if request.amount_minor and not request.reimburses:
             raise InvalidRequestError("amount_minor: must be 0, because a return takes all that is held")
-        await self._parts.barrier()
+        await self._barrier()
         store, report = self._store, REPORT.read_or_empty(self._store, request.number)
         if (payout := payouts.PAYOUT.read(store, request_id)) is None:
             losses = await asyncio.to_thread(payouts.ReportLosses, store, report)

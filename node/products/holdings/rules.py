@@ -49,7 +49,8 @@ from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTr
 
 COURT_ACCOUNT = "court-orders"  # the system account that receives a hold which is paid out
 REFERENCE_BYTES_MAX, RESERVATIONS_MAX, ATTEMPTS_MAX = 32, 200, 8
-_COURT_CODE = TransferCode.COURT_HOLD
+_CODE = TransferCode.COURT_HOLD
+REASON_LENGTH_MAX = 200
 
 
 def checked_reference(typed: str) -> str:
@@ -63,7 +64,7 @@ def court_holds_of(view: LedgerView, holder: int) -> defaultdict[str, list[Store
     """Return the reservations of each hold, by its reference."""
     holds, store = defaultdict(list), view.store
     for account in fund_accounts(store, holder):
-        for leg in map(store.transfer_at, store.waiting_references((_COURT_CODE,), debit_account=account)):
+        for leg in map(store.transfer_at, store.waiting_references((_CODE,), debit_account=account)):
             if store.rules_at(leg.position) >= ATOMIC_GROUPS:  # Before that, any client could use the code.
                 holds[_reference_in(leg)].append(leg)
     return holds
@@ -97,10 +98,7 @@ async def place_court_hold(
                 raise InvalidRequestError(
                     f"account_number: its holds may have at most {RESERVATIONS_MAX} parts; end one first"
                 )
-            legs = [
-                Leg(one, court, minor, _COURT_CODE, ledger, narrative=reference.encode())
-                for one, minor in parts.items()
-            ]
+            legs = [Leg(one, court, minor, _CODE, ledger, narrative=reference.encode()) for one, minor in parts.items()]
             chain = np.frombuffer(bytearray(pack_chain(chain_id, legs)), TRANSFER)
             chain["flags"] |= int(TransferFlag.PENDING)
             await admission.submit(transfers=freeing + chain.tobytes())
@@ -116,13 +114,8 @@ def court_hold_ending(request_id: int, legs: Sequence[StoredTransfer], *, pays_o
     end = TransferFlag.POST if pays_out else TransferFlag.VOID
     ids = [int(one.record["id_hi"]) << 64 | int(one.record["id_lo"]) for one in legs]
     purpose = f"court hold end {end:d} {len(ids)}"
-    return pack_chain(
-        0,
-        [
-            Leg(0, 0, 0, _COURT_CODE, 0, ends=one, end=end, transfer_id=derived_id(request_id, purpose, one))
-            for one in ids
-        ],
-    )
+    ends = [Leg(0, 0, 0, _CODE, 0, ends=one, end=end, transfer_id=derived_id(request_id, purpose, one)) for one in ids]
+    return pack_chain(0, ends)
 
 
 def _reference_in(leg: StoredTransfer) -> str:
@@ -142,13 +135,10 @@ def _summarise_hold_end(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summ
     holder, legs, pays_out = _proposed_hold_end(store, proposed)
     ledger = store.columns.item(holder, Column.LEDGER)
     what = f"{money_text(ledger, sum_minor(legs))} of {account_text(store, holder)}"
-    return Summary(
-        f"{'Pay out' if pays_out else 'Release'} the court hold {_reference_in(legs[0])}: {what}",
-        "The money is on hold.\n",
-        f"The money moves to {letters_of(ledger)}/{COURT_ACCOUNT}.\n"
-        if pays_out
-        else "The holder can use the money again, unless it is still in a wait.\n",
-    )
+    verb, result = "Release", "The holder can use the money again, unless it is still in a wait.\n"
+    if pays_out:
+        verb, result = "Pay out", f"The money moves to {letters_of(ledger)}/{COURT_ACCOUNT}.\n"
+    return Summary(f"{verb} the court hold {_reference_in(legs[0])}: {what}", "The money is on hold.\n", result)
 
 
 def _check_hold_end_approval(store: LedgerStore, proposed: raft_pb2.Proposed, now_ns: int) -> None:
@@ -168,9 +158,6 @@ def _complete_hold_end(store: LedgerStore, proposed: raft_pb2.Proposed) -> raft_
 COURT_HOLD_END = ProposalPolicy(
     "court-hold", _summarise_hold_end, APPROVERS, _check_hold_end_approval, _complete_hold_end
 )
-
-
-REASON_LENGTH_MAX = 200
 
 
 def wait_release_command(view: LedgerView, request: pb.ProposeWaitReleaseRequest, maker: str) -> raft_pb2.Command:
@@ -212,10 +199,8 @@ def _check_wait_release_approval(store: LedgerStore, proposed: raft_pb2.Proposed
 
 def _complete_wait_release(store: LedgerStore, proposed: raft_pb2.Proposed) -> raft_pb2.Proposed:
     """Void the reservations that remain at the approval, because a part may have been recovered meanwhile."""
-    number, found = (
-        int.from_bytes(proposed.commands[0].request_id),
-        waits.of_payment(store, _waiting_payment(store, proposed)),
-    )
+    number = int.from_bytes(proposed.commands[0].request_id)
+    found = waits.of_payment(store, _waiting_payment(store, proposed))
     voids = (one.void(derived_id(number, "wait-release", one.transfer_id)) for one in found)
     return raft_pb2.Proposed(commands=proposed.commands, transfers=b"".join(voids))
 

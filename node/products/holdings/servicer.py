@@ -14,31 +14,22 @@ from node.ledger.columns import AccountKind, Column
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.products.holdings import rules
 from node.protection import allowances
-from node.service.approvals.proposals import Proposals
 from node.service.approvals.staff_rules import HOLDERS, kind_of
 from node.service.payments.holdings import holdings_of
 from node.service.payments.own_limits import OWN_LIMIT
 from node.service.payments.protection import Payer
 from node.service.payments.view import LedgerView
-from node.service.product import NodeParts
+from node.service.product import NodeParts, ProductServicer
 from node.service.rpc.auth import person_of
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError
-from node.service.rpc.guard import Servicer, leader_only
+from node.service.rpc.guard import leader_only
 
 
-class HoldingsServicer(Servicer, holdings_pb2_grpc.HoldingsServiceServicer):
+class HoldingsServicer(ProductServicer, holdings_pb2_grpc.HoldingsServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
-        self._view, self._admission, self._barrier, self._guard = (
-            parts.view,
-            parts.admission,
-            parts.barrier,
-            parts.guard,
-        )
-        self._proposals, self._placing = (
-            Proposals(parts.view.store, parts.admission, parts.view.time_ns),
-            asyncio.Lock(),
-        )
+        super().__init__(parts)
+        self._placing = asyncio.Lock()
 
     async def ListHoldings(self, request: pb.ListHoldingsRequest, context: Any) -> pb.ListHoldingsResponse:
         view, holder = self._view, await self._holder(request.account_number)
@@ -47,10 +38,8 @@ class HoldingsServicer(Servicer, holdings_pb2_grpc.HoldingsServiceServicer):
     @leader_only
     async def PlaceCourtHold(self, request: pb.PlaceCourtHoldRequest, context: Any) -> pb.PlaceCourtHoldResponse:
         async with self._placing:
-            request_id, reference = (
-                id_from_bytes(request.request_id, "request_id"),
-                rules.checked_reference(request.reference),
-            )
+            request_id = id_from_bytes(request.request_id, "request_id")
+            reference = rules.checked_reference(request.reference)
             if request.amount_minor <= 0:
                 raise InvalidRequestError("amount_minor: must be positive")
             view, holder = self._view, await self._holder(request.account_number)
@@ -65,10 +54,8 @@ class HoldingsServicer(Servicer, holdings_pb2_grpc.HoldingsServiceServicer):
     async def ProposeCourtHoldEnd(
         self, request: pb.ProposeCourtHoldEndRequest, context: Any
     ) -> pb.ProposeCourtHoldEndResponse:
-        request_id, holder = (
-            id_from_bytes(request.request_id, "request_id"),
-            await self._holder(request.account_number),
-        )
+        request_id = id_from_bytes(request.request_id, "request_id")
+        holder = await self._holder(request.account_number)
         if not (legs := rules.court_holds_of(self._view, holder)[rules.checked_reference(request.reference)]):
             raise InvalidRequestError(f"reference: account {holder} has no court hold with this reference")
         transfers = rules.court_hold_ending(request_id, legs, pays_out=request.pays_out)
@@ -81,7 +68,7 @@ class HoldingsServicer(Servicer, holdings_pb2_grpc.HoldingsServiceServicer):
     ) -> pb.ProposeNumberChangeResponse:
         id_from_bytes(request.request_id, "request_id")
         wallet = await self._holder(request.account_number)
-        commands = rules.number_change_commands(self._view.store, request.request_id, wallet, request.msisdn)
+        commands = rules.number_change_commands(self._store, request.request_id, wallet, request.msisdn)
         proposal = await self._proposals.propose(rules.NUMBER_CHANGE, person_of(context.auth_context()), commands)
         return pb.ProposeNumberChangeResponse(proposal_id=proposal.request_id)
 
@@ -97,7 +84,7 @@ class HoldingsServicer(Servicer, holdings_pb2_grpc.HoldingsServiceServicer):
 
     async def _holder(self, account: int) -> int:
         await self._barrier()
-        if kind_of(self._view.store, account) not in HOLDERS:
+        if kind_of(self._store, account) not in HOLDERS:
             raise InvalidRequestError("account_number: must be the account of a customer, an agent or a business")
         return account
 

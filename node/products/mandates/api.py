@@ -20,8 +20,8 @@ from kibubu.consents.v1 import consents_pb2 as pb
 from node.ledger.columns import Column
 from node.ledger.tiers import NS
 from node.payments.kinds import BUSINESS_KEYS
-from node.products.mandates import terms as rules
 from node.products.mandates.records import IN_FORCE, OF_BUSINESS, OPEN, ConsentStore, business_key, is_held_by
+from node.products.mandates.terms import allows_more, changed, completed
 from node.service.accounts.status import SHUT
 from node.service.api_keys.keys import BUSINESS_FORM
 from node.service.limits import CODE_REDEEMERS_MAX, CONSENT_WAIT_S, CONSENTS_OPEN_MAX, CONSENTS_WAITING_MAX
@@ -35,23 +35,26 @@ from node.service.payments.view import LedgerView
 from node.service.records.record_type import RecordVersion
 from node.storage.books.ledger_store import LedgerStore
 
+PAGE_CONSENTS_MAX = 500  # the number of consents that one page examines
+_PAGE_TOKEN = re.compile(r"([0-9]{1,20}/[0-9])/([1-9][0-9]{0,8})")  # account and kind, then a version of that list
+
 
 async def get_consent(
     view: LedgerView, key: Key, request: accounts_pb2.GetConsentRequest
 ) -> accounts_pb2.GetConsentResponse:
     parties.require(key, RIGHT_READ, RIGHT_COLLECT)
     book = ConsentStore(view)
-    stored = named_consent(view, book, key, request.account, request.consent_id, request.code)
-    return accounts_pb2.GetConsentResponse(consent=shown_to(key, book.reveal(stored, book.described(stored))))
+    stored = _named_consent(book, key, request.account, request.consent_id, request.code)
+    return accounts_pb2.GetConsentResponse(consent=_shown(book, key, stored))
 
 
 async def list_consents(
     view: LedgerView, key: Key, request: accounts_pb2.ListConsentsRequest
 ) -> accounts_pb2.ListConsentsResponse:
     parties.require(key, RIGHT_READ, RIGHT_COLLECT)
-    book, account = ConsentStore(view), parties.require_account(view, key, request.account).account_number
+    book, account = ConsentStore(view), require_account(view, key, request.account).account_number
 
-    def matching(listed: RecordVersion[str]) -> accounts_pb2.StoredConsent | None:
+    def matching(listed: RecordVersion[str]) -> StoredConsent | None:
         stored = book.find(listed.value)
         if stored is None or (request.states and book.state(stored) not in request.states):
             return None
@@ -59,9 +62,11 @@ async def list_consents(
 
     listed = paging.appended(view.store, OF_BUSINESS, business_key(key.business, account, request.kind), request.window)
     found, count = await paging.page_of(map(matching, listed), request.window)
-    return accounts_pb2.ListConsentsResponse(
-        consents=[shown_to(key, book.reveal(one, book.described(one))) for one in found], **count
-    )
+    return accounts_pb2.ListConsentsResponse(consents=[_shown(book, key, one) for one in found], **count)
+
+
+def _shown(book: ConsentStore, key: Key, stored: StoredConsent) -> Consent:
+    return shown_to(key, book.reveal(stored, book.described(stored)))
 
 
 def account_of_consent(view: LedgerView, key: Key, party: Party, wanted_currency: str) -> Party | None:
@@ -69,19 +74,15 @@ def account_of_consent(view: LedgerView, key: Key, party: Party, wanted_currency
     stored = book.of_key(key, party.number)
     account, currency = stored.consent.account.account_number, stored.consent.currency
     agrees = wanted_currency in ("", currency) and parties.agree(view, key, party, currency, account)
-    if book.obstacle(stored) or not agrees:
-        return None
-    return parties.party_of(view, account)
+    return None if book.obstacle(stored) or not agrees else parties.party_of(view, account)
 
 
-def named_consent(
-    view: LedgerView, book: ConsentStore, key: Key, account: Party, consent_id: str, code: str
-) -> StoredConsent:
+def _named_consent(book: ConsentStore, key: Key, account: Party, consent_id: str, code: str) -> StoredConsent:
     """Return the key's consent with this ID or code. Raise RefusedError if it is missing or for another account."""
     stored = book.of_key(key, consent_id, code)
     names_itself = account.kind == BY_CONSENT and book.find(account.number) == stored
     if account.number and not names_itself:
-        named = require_account(view, key, account, stored.consent.currency)
+        named = require_account(book.view, key, account, stored.consent.currency)
         if named.account_number != stored.consent.account.account_number:
             raise RefusedError(REASON_NOT_FOUND, "account", "this account has no such consent")
     return stored
@@ -101,30 +102,23 @@ class _ConsentKind(OrderKind):
     def _ask_phone(self, book: ConsentStore, stored: StoredConsent, terms: pb.Terms, operation: Operation) -> Next:
         self._check_phone(book, stored)
         operation.wait, operation.expire_time_ns = WAIT_CUSTOMER, book.draft.now_ns + CONSENT_WAIT_S * NS
-        request = StoredConsent.Request(
-            terms=terms, operation_id=operation.operation_id, expire_time_ns=operation.expire_time_ns
-        )
-        stored.request.CopyFrom(request)
+        stored.request.CopyFrom(StoredConsent.Request(terms=terms, operation_id=operation.operation_id))
+        stored.request.expire_time_ns = operation.expire_time_ns
         book.list_on_phone(stored)
         book.save(stored, book.for_phone(stored, is_request=True))
         operation.consent.CopyFrom(book.described(stored))
         return Next(operation.expire_time_ns)
 
     def _check_phone(self, book: ConsentStore, stored: StoredConsent) -> None:
-        account = stored.consent.account.account_number
-        if self._view.store.columns[account, Column.FLAGS] & SHUT or not self._view.parties.handle_of(
-            account, "msisdn"
-        ):
+        account, columns = stored.consent.account.account_number, self._view.store.columns
+        if columns[account, Column.FLAGS] & SHUT or not self._view.parties.handle_of(account, "msisdn"):
             raise RefusedError(common.REASON_PAYER_NOT_ACTIVE, "account", "is frozen or closed, or has no phone number")
-        if self._view.store.columns[stored.consent.payee.account_number, Column.FLAGS] & SHUT:
+        if columns[stored.consent.payee.account_number, Column.FLAGS] & SHUT:
             raise RefusedError(common.REASON_PAYEE_NOT_ACTIVE, "payee", "is frozen or closed")
         others = [one for one in book.open_of(account) if one.consent.consent_id != stored.consent.consent_id]
         if len(others) >= CONSENTS_OPEN_MAX:
-            raise RefusedError(
-                common.REASON_PAYER_BUSY,
-                "account",
-                f"already has the maximum of {CONSENTS_OPEN_MAX} pending or active consents",
-            )
+            sentence = f"already has the maximum of {CONSENTS_OPEN_MAX} pending or active consents"
+            raise RefusedError(common.REASON_PAYER_BUSY, "account", sentence)
         if sum(book.waits(one) and one.business == stored.business for one in others) >= CONSENTS_WAITING_MAX:
             sentence = f"already has {CONSENTS_WAITING_MAX} pending consent requests from this business"
             raise RefusedError(common.REASON_PAYER_BUSY, "account", sentence)
@@ -167,9 +161,8 @@ class AskConsentKind(_ConsentKind):
         consent = self._new(book, key, order)
         consent.consent_id, operation.account_number = operation.operation_id.hex(), consent.payee.account_number
         # A phone always needs approval, because a person signing up could enter the business's own number or wallet ID.
-        is_own = consent.account.kind in BUSINESS_KEYS and bool(
-            parties.own_account(key, consent.account.account_number)
-        )
+        account = consent.account
+        is_own = account.kind in BUSINESS_KEYS and bool(parties.own_account(key, account.account_number))
         stored = StoredConsent(consent=consent, business=key.business, is_own=is_own, is_paused=order.is_paused)
         book.index(stored)
         if not is_own:
@@ -181,17 +174,17 @@ class AskConsentKind(_ConsentKind):
 
     def _new(self, book: ConsentStore, key: Key, order: AskConsent) -> Consent:
         if not order.kind or order.kind not in pb.ConsentKind.values():
-            raise RefusedError(common.REASON_INVALID, "kind", "must be a mandate, a link or a code")
+            raise RefusedError(REASON_INVALID, "kind", "must be a mandate, a link or a code")
         require_rights(key, order.kind, order.terms)
         redeemers_max = CODE_REDEEMERS_MAX if order.kind == pb.CONSENT_KIND_CODE else 0
         if len(order.redeemers) > redeemers_max:
-            raise RefusedError(common.REASON_INVALID, "redeemers", f"must have at most {redeemers_max} entries")
-        account = parties.require_account(self._view, key, order.account, order.currency)
+            raise RefusedError(REASON_INVALID, "redeemers", f"must have at most {redeemers_max} entries")
+        account = require_account(self._view, key, order.account, order.currency)
         currency = parties.currency_of(self._view, account.account_number)
         return Consent(
             kind=order.kind,
             state=pb.CONSENT_STATE_WAITING,
-            terms=rules.completed(order.kind, order.terms, book.today(currency)),
+            terms=completed(order.kind, order.terms, book.today(currency)),
             currency=currency,
             account=account,
             payee=parties.require_own_account(self._view, key, order.payee, currency, "payee"),
@@ -199,17 +192,17 @@ class AskConsentKind(_ConsentKind):
             create_time_ns=book.draft.now_ns,
         )
 
-    def _redeemer(self, key: Key, party: common.Party, currency: str) -> common.Party:
+    def _redeemer(self, key: Key, party: Party, currency: str) -> Party:
         if not party.number and party.kind in BUSINESS_KEYS:
-            return common.Party(kind=party.kind)
-        return parties.require_account(self._view, key, party, currency, "redeemers")
+            return Party(kind=party.kind)
+        return require_account(self._view, key, party, currency, "redeemers")
 
 
 class ChangeConsentKind(_ConsentKind):
     def begin(self, draft: Draft, key: Key, operation: Operation) -> Next | None:
         book, order = ConsentStore(self._view, draft), operation.order.change_consent
         code, order.code = order.code, ""  # Remove the secret code, because the order is stored even if it fails.
-        stored = named_consent(self._view, book, key, order.account, order.consent_id, code)
+        stored = _named_consent(book, key, order.account, order.consent_id, code)
         consent = stored.consent
         require_rights(key, consent.kind, consent.terms)
         order.consent_id, operation.account_number = consent.consent_id, consent.payee.account_number
@@ -231,17 +224,17 @@ def _change(book: ConsentStore, stored: StoredConsent, order: ChangeConsent) -> 
     """Apply the change and return None, or return the new terms if the customer must approve them first."""
     consent = stored.consent
     if order.state and order.state not in IN_FORCE:
-        raise RefusedError(common.REASON_INVALID, "state", "must be active, paused or cancelled")
+        raise RefusedError(REASON_INVALID, "state", "must be active, paused or cancelled")
     if order.state:
         stored.is_paused = order.state == pb.CONSENT_STATE_PAUSED
     if order.changed_terms and consent.kind == pb.CONSENT_KIND_CODE:
-        raise RefusedError(common.REASON_INVALID, "terms", "the terms of a one-time code cannot be changed")
-    changed = rules.changed(consent.terms, order.terms, order.changed_terms)
-    terms = rules.completed(consent.kind, changed, book.today(consent.currency))
+        raise RefusedError(REASON_INVALID, "terms", "the terms of a one-time code cannot be changed")
+    terms = changed(consent.terms, order.terms, order.changed_terms)
+    terms = completed(consent.kind, terms, book.today(consent.currency))
     if terms != consent.terms and consent.state == pb.CONSENT_STATE_WAITING:
         consent.terms.CopyFrom(terms)
         return terms
-    if not stored.is_own and rules.allows_more(terms, consent.terms):
+    if not stored.is_own and allows_more(terms, consent.terms):
         return terms
     consent.terms.CopyFrom(terms)
     book.save(stored)
@@ -257,10 +250,6 @@ def require_rights(key: Key, kind: int, terms: pb.Terms) -> None:
 def _complete(book: ConsentStore, stored: StoredConsent, operation: Operation) -> None:
     operation.state = STATE_COMPLETED
     operation.consent.CopyFrom(book.described(stored))
-
-
-PAGE_CONSENTS_MAX = 500  # the number of consents that one page examines
-_PAGE_TOKEN = re.compile(r"([0-9]{1,20}/[0-9])/([1-9][0-9]{0,8})")  # account and kind, then a version of that list
 
 
 class BusinessConsents:

@@ -109,12 +109,8 @@ def _by_code(book: ConsentStore, key: Key, code: str, payer: int) -> StoredConse
     hour, second = divmod(book.draft.now_ns // NS, _HOUR_S)
     tally_key = f"{key.business}/{payer}/{hour}"
     if book.draft.version(_WRONG_CODES, tally_key) >= WRONG_CODES_HOUR_MAX:
-        raise RefusedError(
-            REASON_RATE_LIMITED,
-            "code",
-            "too many wrong codes were sent in this hour; try again later",
-            retry_after_s=_HOUR_S - second,
-        )
+        sentence = "too many wrong codes were sent in this hour; try again later"
+        raise RefusedError(REASON_RATE_LIMITED, "code", sentence, retry_after_s=_HOUR_S - second)
     stored = book.by_code(code)
     if stored is None or payer not in (0, stored.consent.account.account_number):
         raise _WrongCodeError(tally_key)
@@ -143,7 +139,7 @@ def _not_covered(key: Key, stored: StoredConsent, transaction: Transaction) -> s
         return "the consent is for another payee"
     if terms.is_amount_exact and transaction.amount_minor != terms.amount_max_minor:
         return "the consent is for a different, exact amount"
-    return ("the amount is above the consent's limit") if 0 < terms.amount_max_minor < transaction.amount_minor else ""
+    return "the amount is above the consent's limit" if 0 < terms.amount_max_minor < transaction.amount_minor else ""
 
 
 def _is_for(key: Key, stored: StoredConsent, payee: Party) -> bool:

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from kibubu.business.v1.accounts_pb2 import StoredConsent
 from kibubu.consents.v1 import consents_pb2_grpc
 from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
 from kibubu.feed.v1 import feed_pb2
-from kibubu.feed.v1.feed_pb2 import ConsentEvent
 from kibubu.holdings.v1.holdings_pb2 import Holding
 from kibubu.raft.v1 import raft_pb2
 
@@ -27,8 +25,14 @@ def _servicer(parts: NodeParts) -> ConsentsServicer:
 
 
 def _event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event | None:
-    notice = consent_notice(CONSENT.decode(put.body), view)
-    return feed_pb2.Event(consent=notice) if notice is not None else None
+    """Build the feed event that notifies a customer about a consent."""
+    if not (stored := CONSENT.decode(put.body)).HasField("notice"):
+        return None
+    account = stored.consent.account.account_number
+    # Use the current number, because an earlier one may now belong to somebody else.
+    msisdn, language = view.parties.handle_of(account, "msisdn"), view.parties.language_of(account)
+    event = feed_pb2.ConsentEvent(consent=stored.notice, msisdn=msisdn, language=language, account_number=account)
+    return feed_pb2.Event(consent=event)
 
 
 def _export(view: LedgerView, account: PersonalAccount) -> None:
@@ -52,14 +56,3 @@ PRODUCT = Product(
     },
     delegations=[Delegation(account_of_consent, link_allows_reading)],
 )
-
-
-def consent_notice(stored: StoredConsent, view: LedgerView) -> ConsentEvent | None:
-    """Build the feed event that notifies a customer about a consent."""
-    if not stored.HasField("notice"):
-        return None
-    account, parties = stored.consent.account.account_number, view.parties
-    # Use the current number, because an earlier one may now belong to somebody else.
-    msisdn = parties.handle_of(account, "msisdn")
-    language = parties.language_of(account)
-    return ConsentEvent(consent=stored.notice, msisdn=msisdn, language=language, account_number=account)

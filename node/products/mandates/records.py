@@ -65,7 +65,7 @@ class ConsentStore:
     """Reads and writes consents within a transaction. Without a transaction, it reads the current state."""
 
     def __init__(self, view: LedgerView, draft: Draft | None = None) -> None:
-        self._view = view
+        self.view = view
         self.draft = draft or Draft(view.store, view.time_ns())
 
     def find(self, consent_id: str) -> StoredConsent | None:
@@ -73,7 +73,7 @@ class ConsentStore:
         return self.draft.read(CONSENT, key) if key else None
 
     def by_code(self, code: str) -> StoredConsent | None:
-        entry = self._view.key_ring.as_before(partial(_code_key, code), partial(self.draft.read, _BY_CODE))
+        entry = self.view.key_ring.as_before(partial(_code_key, code), partial(self.draft.read, _BY_CODE))
         return self.find(self.draft.read_or_empty(_BY_CODE, entry))
 
     def by_number(self, account: int, number: int) -> StoredConsent | None:
@@ -96,7 +96,7 @@ class ConsentStore:
 
     def ever_of(self, account: int) -> list[pb.PhoneConsent]:
         """Return every consent that the account was ever asked for, oldest first."""
-        lists = reversed([*appended(self._view.store, _OF_PHONE, account, EVER)])
+        lists = reversed([*appended(self.view.store, _OF_PHONE, account, EVER)])
         found = map(self.find, dict.fromkeys(one for listed in lists for one in listed.value.consent_ids))
         return [self.for_phone(stored) for stored in found if stored is not None]
 
@@ -108,15 +108,13 @@ class ConsentStore:
             return pb.CONSENT_STATE_USED_UP
         if 0 < expire_time_ns(stored) <= self.draft.now_ns:
             return pb.CONSENT_STATE_EXPIRED
-        if consent.kind == pb.CONSENT_KIND_CODE and stored.number and self._has_newer_pin(stored):
+        is_approved_code = consent.kind == pb.CONSENT_KIND_CODE and stored.number
+        if is_approved_code and self._pin_set_ns(stored) != stored.pin_set_time_ns:
             return pb.CONSENT_STATE_CANCELLED  # A thief who had the phone and the old PIN may know the code.
         return pb.CONSENT_STATE_PAUSED if stored.is_paused and consent.state in IN_FORCE else consent.state
 
-    def _has_newer_pin(self, stored: StoredConsent) -> bool:
-        return self._pin_set_ns(stored) != stored.pin_set_time_ns
-
     def _pin_set_ns(self, stored: StoredConsent) -> int:
-        return int(self._view.store.columns[stored.consent.account.account_number, Column.PIN_SET_NS])
+        return int(self.view.store.columns[stored.consent.account.account_number, Column.PIN_SET_NS])
 
     def waits(self, stored: StoredConsent) -> bool:
         """Return whether the consent, or new terms for it, await the customer's approval."""
@@ -126,12 +124,11 @@ class ConsentStore:
         """Return why the consent cannot be used now, or "" if it can."""
         consent, state = stored.consent, self.state(stored)
         if state != pb.CONSENT_STATE_ACTIVE:
-            return ("the consent is ") + pb.ConsentState.Name(state).removeprefix("CONSENT_STATE_").lower().replace(
-                "_", " "
-            )
+            name = pb.ConsentState.Name(state).removeprefix("CONSENT_STATE_")
+            return f"the consent is {name.lower().replace('_', ' ')}"
         if self.today(consent.currency).isoformat() < consent.terms.start_date:
             return f"the consent starts on {consent.terms.start_date}"
-        if not stored.is_own and not self._view.parties.handle_of(consent.account.account_number, "msisdn"):
+        if not stored.is_own and not self.view.parties.handle_of(consent.account.account_number, "msisdn"):
             return "the consent cannot be used, because its account has no phone on which the customer could cancel it"
         return ""
 
@@ -157,7 +154,7 @@ class ConsentStore:
         consent.code = self.code_of(stored)
         if (asking := self.draft.operation(id_in(consent.consent_id))) is not None:
             consent.dialect, consent.context = asking.dialect, asking.context
-        return add_names(self._view, consent)
+        return add_names(self.view, consent)
 
     def for_phone(self, stored: StoredConsent, *, is_request: bool = False) -> pb.PhoneConsent:
         consent = stored.consent
@@ -180,7 +177,7 @@ class ConsentStore:
         """
         if stored.consent.kind != pb.CONSENT_KIND_CODE:
             return ""
-        code: str = self._view.key_ring.as_before(partial(_code, stored), partial(self._is_code_of, stored))
+        code: str = self.view.key_ring.as_before(partial(_code, stored), partial(self._is_code_of, stored))
         return code
 
     def _is_code_of(self, stored: StoredConsent, code: str) -> bool:
@@ -196,7 +193,7 @@ class ConsentStore:
         if consent.kind == pb.CONSENT_KIND_CODE:
             while self.by_code(self.code_of(new)) is not None:
                 new.code_salt += 1
-            self.draft.put(_BY_CODE, _code_key(self.code_of(new), self._view.pin_key), consent_id)
+            self.draft.put(_BY_CODE, _code_key(self.code_of(new), self.view.pin_key), consent_id)
 
     def list_on_phone(self, stored: StoredConsent) -> None:
         """Add the consent to the customer's list, number any new request, and drop ended consents from the list."""

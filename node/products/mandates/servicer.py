@@ -10,19 +10,17 @@ from kibubu.consents.v1 import consents_pb2_grpc
 from kibubu.consents.v1.consents_pb2 import PhoneConsentResponse
 
 from node.ledger.statuses import PaymentStatus
-from node.payments import pin as pin_rules
-from node.payments.kinds import PIN_ALONE
 from node.products.mandates.records import IN_FORCE, ConsentStore
 from node.service.accounts.status import is_locked
 from node.service.operations.operations import Operations
 from node.service.operations.stored import Draft
-from node.service.payments.order import OK, Order
+from node.service.payments.order import OK
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.view import LedgerView
+from node.service.product import pin_attempt
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
-from node.service.settings.key_ring import keyed_hash
 
 
 class ConsentsServicer(Servicer, consents_pb2_grpc.ConsentsServiceServicer):
@@ -49,20 +47,12 @@ class ConsentsServicer(Servicer, consents_pb2_grpc.ConsentsServiceServicer):
         account = self._view.parties.customer(request.currency, request.msisdn)
         if ConsentStore(self._view).by_number(account, request.number) is None:
             return _response(PaymentStatus.REQUEST_NOT_FOUND)
-        outcome = await self._pipeline.decide(self._pin_try(account, request), request.pin)
+        ledger, purpose = self._view.tariffs.ledger_of(request.currency), b"consent %d" % request.number
+        order = pin_attempt(self._view, ledger, account, request.pin, purpose, request.request_id)
+        outcome = await self._pipeline.decide(order, request.pin)
         if outcome.status:
             return _response(PaymentStatus(outcome.status), tries_left=outcome.pin_tries_left)
         return await self._operations.write(partial(self._approve, account, request.number))
-
-    def _pin_try(self, account: int, request: pb.ApproveConsentRequest) -> Order:
-        """Return the order that checks the PIN. A retry with the same PIN is the same attempt; another PIN is a new
-        one.
-        """
-        parts = (b"consent %d" % request.number, request.request_id)
-        try_id = self._view.key_ring.try_id(
-            lambda key: int.from_bytes(keyed_hash(key, *parts, pin_rules.verifier(key, account, request.pin)), "big")
-        )
-        return Order(try_id, PIN_ALONE, self._view.tariffs.ledger_of(request.currency), 0, account, account)
 
     def _approve(self, account: int, number: int, draft: Draft) -> PhoneConsentResponse:
         # Guesses are not counted while locked, so a retry must not confirm one.

@@ -52,15 +52,11 @@ def _check(terms: Terms, today: date) -> None:
         rule = f"must be at most {EVERY_DAYS_MAX} days or at most {EVERY_MONTHS_MAX} months"
         raise RefusedError(REASON_INVALID, "frequency", rule)
     if every.due_day not in pb.DueDay.values() or (every.due_day and not every.months):
-        raise RefusedError(
-            REASON_INVALID,
-            "frequency",
-            "a due day must be one of the supported values, and requires a frequency in months",
-        )
+        rule = "a due day must be one of the supported values, and requires a frequency in months"
+        raise RefusedError(REASON_INVALID, "frequency", rule)
     if not (terms.may_pull or terms.may_push or terms.may_read):
-        raise RefusedError(
-            REASON_INVALID, "terms", "must allow at least one of debiting, crediting and reading the account"
-        )
+        rule = "must allow at least one of debiting, crediting and reading the account"
+        raise RefusedError(REASON_INVALID, "terms", rule)
 
 
 def allows_more(new: Terms, old: Terms) -> bool:
@@ -68,19 +64,13 @@ def allows_more(new: Terms, old: Terms) -> bool:
 
     Any change of start date or frequency counts, because it may bring the next due date forward.
     """
-    bounds = (
-        (new.amount_max_minor, old.amount_max_minor),
-        (new.payments_max, old.payments_max),
-        (new.lifetime_s, old.lifetime_s),
-    )
+    bounds = ((getattr(new, name), getattr(old, name)) for name in ("amount_max_minor", "payments_max", "lifetime_s"))
     return (
         any(before and not 0 < after <= before for after, before in bounds)
         or bool(old.end_date and not "" < new.end_date <= old.end_date)
         or (old.is_amount_exact and (not new.is_amount_exact or new.amount_max_minor != old.amount_max_minor))
         or (new.start_date, new.frequency) != (old.start_date, old.frequency)
-        or new.may_pull > old.may_pull
-        or new.may_push > old.may_push
-        or new.may_read > old.may_read
+        or any(getattr(new, right) > getattr(old, right) for right in ("may_pull", "may_push", "may_read"))
     )
 
 

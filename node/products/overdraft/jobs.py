@@ -1,10 +1,10 @@
 """The leader's jobs that charge daily fees, repay debts from debtors' wallets, and remind debtors.
 
-The lender's funds are exported as a metric, so that an alert can fire before draws are refused.
+The collection job compares balances instead of following payments, so it finds money however it arrived: by a payment,
+a cancelled reservation or a raw transfer. One task does both kinds of work in turn, so no fee is charged on a debt that
+a concurrent repayment ends.
 
-The job compares balances instead of following payments, so it finds money however it arrived: by a payment, a cancelled
-reservation or a raw transfer. One task does both kinds of work in turn, so no fee is charged on a debt that a
-concurrent repayment ends.
+The lender's funds are exported as a metric, so that an alert can fire before draws are refused.
 """
 
 from __future__ import annotations
@@ -29,7 +29,6 @@ from node.payments.kinds import KindTerms, Signer, new_kind
 from node.payments.limits import available_minor
 from node.payments.plan import Leg, content_hash, derived_id, pack_chain
 from node.products.overdraft.notices import REMINDER, OverdraftNotice, Reminder, notice_command
-from node.products.overdraft.orders import FROZEN_OR_CLOSED
 from node.products.overdraft.records import Debt, each_owed_minor, overdraft_of, read_debt
 from node.products.overdraft.terms import CONTROL, TERMS, TermsVersions, lender_of, terms_now
 from node.service.accounts.status import SHUT
@@ -47,7 +46,7 @@ from node.storage.books.ledger_store import LedgerStore
 
 _log = logging.getLogger("kibubu.service")
 COLLECTION_JOB, POLL_S = "overdraft", 0.5
-ACCOUNTS_IN_LOOK_MAX = 50_000  # of each currency
+ACCOUNTS_IN_POLL_MAX = 50_000  # of each currency
 DEBTS_IN_STEP_MAX = 64
 ENTRIES_IN_TURN_MAX = 256  # Reading histories keeps the event loop from payments.
 RETRY_S = 60  # for a debt that could not be repaid although its wallet has money
@@ -57,6 +56,9 @@ REPAYMENT = KindTerms(
     new_kind("OVERDRAFT_REPAYMENT", 26), "", signer=Signer.NOBODY, code=TransferCode.OVERDRAFT_REPAYMENT,
     is_priced=False, only_in_batch=True,
 )  # fmt: skip
+REMINDER_JOB, REMINDER_HOUR = "overdraft-reminders", 9
+REMINDER_DAYS = (-3, 0, 1, 7, 30)  # counted from the due date
+ACCOUNTS_IN_STEP_MAX = 256
 
 
 def has_charged_yesterday(store: LedgerStore, currency: str, now_ns: int) -> bool:
@@ -80,12 +82,6 @@ class Collector:
             except (ServiceError, ArchiveError) as error:
                 _log.warning("overdraft repayments will be tried again: %s", type(error).__name__)
 
-    def _accounts(self, currency: str, after_wallet: int) -> tuple[Int64s, int]:
-        return self._index.page(AccountKind.DEBT, CURRENCIES[currency].number, after_wallet, ACCOUNTS_IN_LOOK_MAX)
-
-    def _owing(self, accounts: Int64s) -> Int64s:
-        return accounts[each_owed_minor(self._store, accounts) > 0]
-
     async def _debts(self, currency: str, accounts: list[int]) -> AsyncIterator[tuple[int, Debt, int]]:
         """Yield each account with its debt and its lender, unless that lender is frozen or closed."""
         store, clock, entries = self._store, clock_of(currency), 0
@@ -95,7 +91,7 @@ class Collector:
             if debt is None or not debt.entries:
                 continue
             lender = debt.lender or lender_of(store, terms_now(self._view, currency))
-            if 0 < lender <= store.accounts_total and not store.columns.item(lender, Column.FLAGS) & FROZEN_OR_CLOSED:
+            if 0 < lender <= store.accounts_total and not store.columns.item(lender, Column.FLAGS) & SHUT:
                 yield account, debt, lender
             if (entries := entries + len(debt.entries)) >= ENTRIES_IN_TURN_MAX:
                 entries = 0
@@ -104,8 +100,8 @@ class Collector:
     async def _charge_day(self, currency: str, day: int) -> None:
         term, after_wallet = self._admission.ready_term, 0
         while True:
-            page, after_wallet = self._accounts(currency, after_wallet)
-            for accounts in _steps(self._owing(page)):
+            owing, after_wallet = _owing_page(self._view, currency, after_wallet, ACCOUNTS_IN_POLL_MAX)
+            for accounts in _steps(owing):
                 await self._charge(currency, accounts, day - 1, day, term)
             if not after_wallet:
                 return
@@ -131,22 +127,20 @@ class Collector:
         await asyncio.sleep(0)
 
     async def _collect(self, currency: str) -> None:
-        page, self._after_wallet[currency] = self._accounts(currency, self._after_wallet.get(currency, 0))
-        owing, columns, term = self._owing(page), self._store.columns, self._admission.ready_term
-        wallets = self._index.owners_of(owing)
+        after_wallet, term = self._after_wallet.get(currency, 0), self._admission.ready_term
+        owing, self._after_wallet[currency] = _owing_page(self._view, currency, after_wallet, ACCOUNTS_IN_POLL_MAX)
+        wallets, columns = self._index.owners_of(owing), self._store.columns
         # Posted amounts are in memory, so only the few debtors with a balance need their rows read.
         balances_minor = columns[wallets, Column.CREDITS_POSTED] - columns[wallets, Column.DEBITS_POSTED]
         owing, rows = owing[balances_minor > 0], columns[wallets[balances_minor > 0]]
         has_money = balances_minor[balances_minor > 0] > rows[:, Column.DEBITS_PENDING]
         if self._view.time_ns() >= self._retry_ns:
             self._waiting, self._retry_ns = set(), self._view.time_ns() + RETRY_S * NS
-        may_repay = has_money & (rows[:, Column.FLAGS] & FROZEN_OR_CLOSED == 0) & ~np.isin(owing, [*self._waiting])
+        may_repay = has_money & (rows[:, Column.FLAGS] & SHUT == 0) & ~np.isin(owing, [*self._waiting])
         for accounts in _steps(owing[may_repay]):
             # A repayment can end a debt, so the fees of the days that the daily run has not reached come first.
-            done_day, yesterday = (
-                self._daily.last_day(currency),
-                clock_of(currency).day_number(self._view.time_ns()) - 1,
-            )
+            done_day = self._daily.last_day(currency)
+            yesterday = clock_of(currency).day_number(self._view.time_ns()) - 1
             if done_day is not None and done_day < yesterday:
                 await self._admission.submit(term=term)  # All entries of those days are applied before this one.
                 await self._charge(currency, accounts, done_day, yesterday, term)
@@ -169,7 +163,7 @@ class Collector:
         if amount_minor <= 0 or (debt.is_full and amount_minor < debt.owed_minor and debt.was_repaid_on(today)):
             return None
         control = self._view.parties.system(ledger, CONTROL)
-        if (store.columns.item(account, Column.FLAGS) | store.columns.item(control, Column.FLAGS)) & FROZEN_OR_CLOSED:
+        if (store.columns.item(account, Column.FLAGS) | store.columns.item(control, Column.FLAGS)) & SHUT:
             return None
         payment_id = derived_id(account, "overdraft repayment", store.applied_position)
         legs = [
@@ -184,13 +178,14 @@ class Collector:
         )  # fmt: skip
 
 
+def _owing_page(view: LedgerView, currency: str, after_wallet: int, size: int) -> tuple[Int64s, int]:
+    """Return the debt accounts of one page that owe something, and where the next page starts, or 0."""
+    accounts, after = view.cached(SubAccounts).page(AccountKind.DEBT, CURRENCIES[currency].number, after_wallet, size)
+    return accounts[each_owed_minor(view.store, accounts) > 0], after
+
+
 def _steps(accounts: Int64s) -> Iterator[list[int]]:
     return (accounts[at : at + DEBTS_IN_STEP_MAX].tolist() for at in range(0, len(accounts), DEBTS_IN_STEP_MAX))
-
-
-REMINDER_JOB, REMINDER_HOUR = "overdraft-reminders", 9
-REMINDER_DAYS = (-3, 0, 1, 7, 30)  # counted from the due date
-ACCOUNTS_IN_STEP_MAX = 256
 
 
 class Reminders:
@@ -209,13 +204,12 @@ class Reminders:
     async def _remind(self, currency: str, day: int) -> None:
         if day < self._daily.newest_day(currency):
             return
-        index, ledger, after_wallet = self._view.cached(SubAccounts), CURRENCIES[currency].number, 0
-        job, term = self._daily.job, self._admission.ready_term
+        job, term, after_wallet = self._daily.job, self._admission.ready_term, 0
         while True:
             job.require_running()
-            accounts, after_wallet = index.page(AccountKind.DEBT, ledger, after_wallet, ACCOUNTS_IN_STEP_MAX)
+            owing, after_wallet = _owing_page(self._view, currency, after_wallet, ACCOUNTS_IN_STEP_MAX)
             transaction = Transaction(self._store, self._view.time_ns(), REMINDER.author)
-            for wallet in index.owners_of(accounts[each_owed_minor(self._store, accounts) > 0]).tolist():
+            for wallet in self._view.cached(SubAccounts).owners_of(owing).tolist():
                 job.attempt(f"wallet {wallet}", self._add_reminder, transaction, wallet)
                 await asyncio.sleep(0)  # Payments must not wait for a page of histories.
             if commands := transaction.commands():
@@ -253,8 +247,6 @@ class LenderFunds:
         for currency in sorted(self._timeline.currencies):
             if (terms := self._timeline.in_force(currency, self._time_ns())) is not None:
                 row = self._store.applied_table([lender := lender_of(self._store, terms)])[0].tolist()
-                funds.add_metric(
-                    [currency], 0 if not lender or row[Column.FLAGS] & FROZEN_OR_CLOSED else available_minor(row)
-                )
+                funds.add_metric([currency], 0 if not lender or row[Column.FLAGS] & SHUT else available_minor(row))
                 limit.add_metric([currency], terms.limit_max_minor)
         yield from (funds, limit)

@@ -37,8 +37,7 @@ class Reminder(JsonRecord, frozen=True, kw_only=True):
 
 
 REMINDER = RecordType("overdraft-reminder", NUMBER_KEY, versioned_json(Reminder), is_finished=never)  # by wallet
-# by payment
-NOTICE = RecordType("overdraft-notice", ID_KEY, versioned_json(OverdraftNotice), is_finished=always)
+NOTICE = RecordType("overdraft-notice", ID_KEY, versioned_json(OverdraftNotice), is_finished=always)  # by payment
 
 
 def notice_command(payment_id: int, notice: OverdraftNotice) -> raft_pb2.Command:
@@ -51,11 +50,8 @@ def payment_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event
     if stored is None or not len(stored.legs) or stored.legs["status"].any():
         return None
     event = _event(view, notice.change, int(stored.record["payer_account"]), notice.lender)
-    event.receipt, event.fee_minor, event.due_time_ns = (
-        receipt_text(view.store, stored),
-        notice.fee_minor,
-        notice.due_ns,
-    )
+    event.receipt = receipt_text(view.store, stored)
+    event.fee_minor, event.due_time_ns = notice.fee_minor, notice.due_ns
     if notice.change == pb.CHANGE_REPAID:
         event.amount_minor = int(stored.record["amount_minor"])
         event.owed_minor = int(stored.legs["debit_balance_minor"][1])

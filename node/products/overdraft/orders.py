@@ -19,13 +19,13 @@ from node.payments.plan import Leg, pack_funding
 from node.products.overdraft.notices import OverdraftNotice, notice_command
 from node.products.overdraft.records import TERMS_NARRATIVE, each_owed_minor, overdrafts_of, owed_minor
 from node.products.overdraft.terms import CONTROL
+from node.service.accounts.status import SHUT
 from node.service.accounts.sub_accounts import SubAccounts
 from node.service.payments.order import OK
 from node.service.payments.rules import Context, FastRows, Funding, PaymentRule, Phase, StagedPayment
 from node.service.payments.view import LedgerView
 from node.storage.archive.catalog import ArchiveError
 
-FROZEN_OR_CLOSED = int(AccountFlag.FROZEN | AccountFlag.CLOSED)
 _DEBT = AccountKind.DEBT
 _DRAW, _OWED, _FEE = int(TransferCode.OVERDRAFT_DRAW), int(TransferCode.DEBT), int(TransferCode.DEBT_FEE)
 
@@ -102,7 +102,7 @@ def _offers(view: LedgerView, ledger: int, shortfalls: Sequence[_Shortfall], now
     except ArchiveError:  # An old debt must not fail the other payments of its micro-batch.
         return offers
     terms, lender = overdrafts[0].terms, overdrafts[0].lender
-    if terms is None or not lender or view.store.columns.item(lender, Column.FLAGS) & FROZEN_OR_CLOSED:
+    if terms is None or not lender or view.store.columns.item(lender, Column.FLAGS) & SHUT:
         return offers
     kinds, funds_minor = {PaymentKind[name.upper()] for name in terms.kinds}, view.history.available_minor(lender)
     control, needs_notice = view.parties.system(ledger, CONTROL), view.store.rules < ATOMIC_GROUPS
@@ -112,17 +112,10 @@ def _offers(view: LedgerView, ledger: int, shortfalls: Sequence[_Shortfall], now
             continue
         if (owed and one.has_minor) or lender == one.payee:  # Money in a debtor's wallet is about to be repaid.
             continue
+        narrative = TERMS_NARRATIVE % number
         legs = [
             Leg(lender, own.wallet, draw_minor, _DRAW, ledger, reference=0 if needs_notice else own.due_ns),
-            Leg(
-                control,
-                own.debt_account,
-                draw_minor,
-                _OWED,
-                ledger,
-                reference=lender,
-                narrative=TERMS_NARRATIVE % number,
-            ),
+            Leg(control, own.debt_account, draw_minor, _OWED, ledger, reference=lender, narrative=narrative),
         ]
         if fee_minor := price.access_fee_minor(draw_minor):
             legs.append(Leg(control, own.debt_account, fee_minor, _FEE, ledger))

@@ -8,9 +8,8 @@ from kibubu.overdraft.v1 import overdraft_pb2_grpc
 from node.ledger.columns import AccountKind
 from node.ledger.statuses import TransferCode
 from node.products.overdraft import jobs, notices, orders, servicer, terms
-from node.products.overdraft.jobs import COLLECTION_JOB, POLL_S, REPAYMENT, Collector, LenderFunds
+from node.products.overdraft.jobs import COLLECTION_JOB, POLL_S, Collector
 from node.products.overdraft.records import CONSENT, WRITE_OFF, overdraft_of
-from node.products.overdraft.servicer import OverdraftServicer
 from node.service import daily_run
 from node.service.payments.holdings import Holdings
 from node.service.payments.view import LedgerView
@@ -27,7 +26,7 @@ def _export(view: LedgerView, account: PersonalAccount) -> None:
 
 PRODUCT = Product(
     holdings=Holdings(debts={AccountKind.DEBT: "overdraft"}, export=_export),
-    payment_types=[PaymentType(REPAYMENT, ("Overdraft repaid", "Overdraft repayment"))],
+    payment_types=[PaymentType(jobs.REPAYMENT, ("Overdraft repaid", "Overdraft repayment"))],
     payment_rules=[orders.RULE],
     settings=[Setting(terms.TERMS.record.name, terms.TERMS.check_document, terms.describe_change)],
     notifications=[
@@ -37,9 +36,9 @@ PRODUCT = Product(
         Notification(WRITE_OFF.name, notices.write_off_event),
     ],
     approval_policies=[servicer.WRITE_OFF_POLICY],
-    collectors=lambda parts: [LenderFunds(parts.view)],
+    collectors=lambda parts: [jobs.LenderFunds(parts.view)],
     transfer_notifications={TransferCode.OVERDRAFT_DRAW: notices.draw_event},
-    services=[Service(overdraft_pb2_grpc.add_OverdraftServiceServicer_to_server, OverdraftServicer)],
+    services=[Service(overdraft_pb2_grpc.add_OverdraftServiceServicer_to_server, servicer.OverdraftServicer)],
     permissions={
         "kibubu.overdraft.v1.OverdraftService": {
             ALL_METHODS: {"operator"},

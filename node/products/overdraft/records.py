@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from kibubu_client.country_clock import Clock, clock_of
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import AccountKind, Column
+from node.ledger.features import HOUR_NS
 from node.ledger.history import Int64s
 from node.ledger.records import TRANSFER, TransferFlag
 from node.ledger.statuses import TransferCode
@@ -31,19 +32,21 @@ from node.service.records.codecs import NUMBER_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType, RecordVersion, never
 from node.storage.books.ledger_store import LedgerStore
 
-# Reads a debt from the history of its account, and calculates its daily fees.
-#
-# A debt begins with a draw and ends when the balance of the wallet's DEBT sub-account is zero again. That account is
-# the only record of it, so no other record can disagree with the ledger. A transfer's `reference` holds the lender's
-# account for a draw, and the day for a daily fee. A draw's narrative holds the number of the terms that the customer
-# approved.
-
 _NOT_MOVED = int(TransferFlag.PENDING | TransferFlag.VOID)
 _NAMES = ("flags", "code", "amount_minor", "credit_account", "reference", "narrative")
 _FIELDS = itemgetter(*map((TRANSFER.names or ()).index, _NAMES))  # faster than reading each field of a NumPy record
 _OWN_CODES = (TransferCode.DEBT, TransferCode.DEBT_FEE)
 TERMS_NARRATIVE, _TERMS_NUMBER = b"Terms %d", re.compile(rb"Terms (\d+)")
 ENTRIES_MAX = 400  # A debt is read on the event loop, so beyond this it grows by only a fee and a repayment a day.
+LOAN_BOOK_ACCOUNTS_MAX = 500
+ENTRIES_IN_PAGE = 10_000  # A page ends with the account that reaches this.
+ENTRIES_IN_TURN_MAX = 64  # Reading histories keeps the event loop from payments.
+_LOAN_BOOK_FIELDS: dict[tuple[int, bool], str] = {  # by transfer code, and whether the debt grows
+    (TransferCode.DEBT, True): "borrowed_minor",
+    (TransferCode.DEBT_FEE, True): "fees_minor",
+    (TransferCode.DEBT, False): "repaid_minor",
+    (TransferCode.OVERDRAFT_WRITE_OFF, False): "written_off_minor",
+}
 
 
 class DebtChange(Struct, frozen=True, gc=False):
@@ -59,6 +62,14 @@ class DebtChange(Struct, frozen=True, gc=False):
 
 
 class Debt(Struct, frozen=True, gc=False):
+    """A debt, as the history of its account shows it.
+
+    A debt begins with a draw and ends when the balance of the wallet's DEBT sub-account is zero again. That account is
+    the only record of it, so no other record can disagree with the ledger. A transfer's `reference` holds the lender's
+    account for a draw, and the day for a daily fee. A draw's narrative holds the number of the terms that the customer
+    approved.
+    """
+
     entries: Sequence[DebtChange]  # oldest first; empty if nothing is owed
 
     @property
@@ -169,7 +180,6 @@ def changes_of(store: LedgerStore, debt_account: int, clock: Clock) -> Iterator[
         yield DebtChange(day, amount_minor, is_fee, reference, code, transfer.timestamp_ns, narrative), left_minor
 
 
-_HOUR_NS = 3_600 * NS
 _NO_DEBT = Debt(())
 
 
@@ -215,10 +225,6 @@ class CustomerOverdraft(Struct, frozen=True, gc=False):
     agreed: NumberedTerms  # what prices the debt, or a new one; `terms` are those in force now
     write_off: RecordVersion[WriteOff] | None = None  # the latest; only `overdraft_of` reads it
 
-    @property
-    def is_overdue(self) -> bool:
-        return self.days_overdue > 0
-
     def described(self, parties: PaymentParties) -> pb.Overdraft:
         debt = self.debt
         return pb.Overdraft(
@@ -227,7 +233,7 @@ class CustomerOverdraft(Struct, frozen=True, gc=False):
             lender_name=parties.name_of(debt.lender or self.lender), has_opted_in=self.has_opted_in,
             limit_minor=self.limit_minor, available_minor=self.available_minor, owed_minor=debt.owed_minor,
             borrowed_minor=debt.borrowed_minor, fees_minor=debt.fees_minor,
-            due_time_ns=self.due_ns if debt.entries else 0, is_overdue=self.is_overdue,
+            due_time_ns=self.due_ns if debt.entries else 0, is_overdue=self.days_overdue > 0,
             debt_account_number=self.debt_account, days_overdue=self.days_overdue,
             written_off_minor=self.write_off.value.amount_minor if self.write_off else 0,
             write_off_time_ns=self.write_off.timestamp_ns if self.write_off else 0,
@@ -248,10 +254,8 @@ def overdrafts_of(view: LedgerView, wallets: Int64s, now_ns: int) -> list[Custom
     lender = view.parties.account(ledger, "paybill", terms.lender) if terms else 0
     accounts = view.cached(SubAccounts).of_each(wallets, AccountKind.DEBT)
     changed_ns = np.maximum(rows[:, Column.PIN_SET_NS], (rows[:, Column.TIER] >> SIM_SHIFT) * NS)
-    cool_down_ns, first_due_ns = (
-        terms.cool_down_hours * _HOUR_NS if terms else 0,
-        current.due_ns(clock, clock.day_number(now_ns)),
-    )
+    cool_down_ns = terms.cool_down_hours * HOUR_NS if terms else 0
+    first_due_ns = current.due_ns(clock, clock.day_number(now_ns))
     found = []
     for wallet, account, owes, consent, limit, since_ns in zip(
         numbers, accounts.tolist(), each_owed_minor(store, accounts).tolist(), CONSENT.read_each(store, numbers),
@@ -275,23 +279,11 @@ def overdrafts_of(view: LedgerView, wallets: Int64s, now_ns: int) -> list[Custom
     return found
 
 
-# Reports how each customer's debt changed in a period, from the history of the debt accounts.
-#
-# A change counts when it was posted, as in the trial balance, so the amounts of a past period never change.
-
-LOAN_BOOK_ACCOUNTS_MAX = 500
-ENTRIES_IN_PAGE = 10_000  # A page ends with the account that reaches this.
-ENTRIES_IN_TURN_MAX = 64  # Reading histories keeps the event loop from payments.
-_LOAN_BOOK_FIELDS: dict[tuple[int, bool], str] = {  # by transfer code, and whether the debt grows
-    (TransferCode.DEBT, True): "borrowed_minor",
-    (TransferCode.DEBT_FEE, True): "fees_minor",
-    (TransferCode.DEBT, False): "repaid_minor",
-    (TransferCode.OVERDRAFT_WRITE_OFF, False): "written_off_minor",
-}
-
-
 class LoanBookPage:
-    """Reads one page. Empty `lenders` means all."""
+    """Reports how one page of customers' debts changed in a period. Empty `lenders` means all.
+
+    A change counts when it was posted, as in the trial balance, so the amounts of a past period never change.
+    """
 
     def __init__(self, view: LedgerView, request: pb.GetLoanBookRequest, lenders: Collection[int]) -> None:
         self._view, self._request, self._lenders, self._entries = view, request, lenders, 0

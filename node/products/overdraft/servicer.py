@@ -20,11 +20,8 @@ from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.records import AMOUNT_MINOR_MAX
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import CommandStatus, PaymentStatus, TransferCode
-from node.payments import pin as pin_rules
-from node.payments.kinds import PIN_ALONE
 from node.payments.plan import Leg, derived_id, pack_chain
 from node.products.overdraft.jobs import COLLECTION_JOB, has_charged_yesterday
-from node.products.overdraft.orders import FROZEN_OR_CLOSED
 from node.products.overdraft.records import (
     CONSENT,
     LIMIT,
@@ -39,23 +36,24 @@ from node.products.overdraft.records import (
     read_debt,
 )
 from node.products.overdraft.terms import CONTROL, TermsVersions, lender_of, terms_now
-from node.service.accounts.status import is_locked
+from node.service.accounts.status import SHUT
 from node.service.accounts.sub_accounts import SubAccounts, opening
+from node.service.accounts.suspense import find_system_account
 from node.service.approvals.maker_checker_rules import MakerCheckerRules
-from node.service.approvals.proposals import ProposalPolicy, Proposals
+from node.service.approvals.proposals import ProposalPolicy
+from node.service.approvals.staff_rules import kind_of
 from node.service.approvals.summaries import Summary, account_text, money_text
 from node.service.operations import parties
 from node.service.operations.refusals import RefusedError
 from node.service.payments.holdings import funds_minor
-from node.service.payments.order import OK, Order
-from node.service.product import NodeParts
+from node.service.payments.order import OK
+from node.service.product import NodeParts, ProductServicer
 from node.service.records.transaction import Transaction
 from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, UnknownOutcomeError
-from node.service.rpc.guard import Servicer, leader_only
+from node.service.rpc.guard import leader_only
 from node.service.rpc.roles import APPROVERS, FINANCE
-from node.service.settings.key_ring import keyed_hash
 from node.storage.books.ledger_store import LedgerStore
 
 _ENDED = Limit()  # Unlike a lender's own limit of zero, it names no lender.
@@ -64,6 +62,9 @@ _CAUSES: dict[int, str] = {
     pb.CAUSE_DEATH: "the customer has died",
     pb.CAUSE_FRAUD: "it results from fraud",
 }
+LIMITS_IN_CALL_MAX = 1_000
+ACCOUNTS_IN_PAGE_MAX = 500
+_WRITTEN = (CommandStatus.OK, CommandStatus.EXISTS)
 
 
 def write_off_commands(
@@ -122,11 +123,11 @@ def _complete_write_off(store: LedgerStore, proposed: raft_pb2.Proposed) -> raft
     debt = read_debt(store, account, currency.clock)
     if debt.drawn_ns != write_off.drawn_ns:
         raise InvalidRequestError("proposal_id: the debt has ended, or more was borrowed; reject this proposal")
-    if store.columns.item(account, Column.FLAGS) & FROZEN_OR_CLOSED:
+    if store.columns.item(account, Column.FLAGS) & SHUT:
         raise InvalidRequestError(f"proposal_id: the debt account #{account} is frozen; unfreeze it first")
     record.body = WRITE_OFF.encode(replace(write_off, amount_minor=debt.owed_minor))
     limit.ClearField("replaces_version")  # A limit that the lender has set meanwhile ends too.
-    control = store.account_by_handle(currency.number, "system", f"{currency.letters}/{CONTROL}")
+    control = find_system_account(store, currency.number, CONTROL)
     leg = Leg(account, control, debt.owed_minor, TransferCode.OVERDRAFT_WRITE_OFF, currency.number)
     done.transfers = pack_chain(derived_id(int.from_bytes(done.commands[0].request_id), "write-off"), [leg])
     return done
@@ -137,17 +138,10 @@ WRITE_OFF_POLICY = ProposalPolicy(
 )
 
 
-LIMITS_IN_CALL_MAX = 1_000
-ACCOUNTS_IN_PAGE_MAX = 500
-_WRITTEN = (CommandStatus.OK, CommandStatus.EXISTS)
-
-
-class OverdraftServicer(Servicer, overdraft_pb2_grpc.OverdraftServiceServicer):
+class OverdraftServicer(ProductServicer, overdraft_pb2_grpc.OverdraftServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
-        self._view, self._store, self._guard, self._barrier = parts.view, parts.view.store, parts.guard, parts.barrier
-        self._pipeline, self._admission, self._keys = parts.pipeline, parts.admission, parts.keys
+        super().__init__(parts)
         self._maker_checker = MakerCheckerRules(self._store)
-        self._proposals = Proposals(self._store, parts.admission, parts.view.time_ns)
 
     def _overdraft(self, wallet: int) -> CustomerOverdraft:
         return overdraft_of(self._view, wallet, self._view.time_ns())
@@ -160,7 +154,7 @@ class OverdraftServicer(Servicer, overdraft_pb2_grpc.OverdraftServiceServicer):
         return shown
 
     def _is_customer(self, account: int) -> bool:
-        return 0 < account <= self._store.accounts_total and self._view.parties.kind_of(account) == AccountKind.CUSTOMER
+        return kind_of(self._store, account) == AccountKind.CUSTOMER
 
     @leader_only
     async def ManageOverdraft(self, request: pb.ManageOverdraftRequest, context: Any) -> pb.ManageOverdraftResponse:
@@ -171,23 +165,14 @@ class OverdraftServicer(Servicer, overdraft_pb2_grpc.OverdraftServiceServicer):
         wallet = self._view.parties.customer(request.currency, request.msisdn)
         if not wallet:
             return _response(PaymentStatus.PAYER_NOT_FOUND)
-        outcome = await self._pipeline.decide(self._pin_try(wallet, request), request.pin)
+        purpose = b"overdraft %d" % request.action
+        outcome = await self._check_pin(request.currency, wallet, request.pin, purpose, request.request_id)
         if outcome.status:
             return _response(PaymentStatus(outcome.status), outcome.pin_tries_left)
-        if is_locked(self._store, wallet):  # Guesses are not counted then, so a retry must not confirm one.
-            return _response(PaymentStatus.PIN_LOCKED)
         response = _response(await self._choose(wallet, request_id, request.action))
         if not response.status:
             response.overdraft.CopyFrom(self._shown(self._overdraft(wallet)))
         return response
-
-    def _pin_try(self, wallet: int, request: pb.ManageOverdraftRequest) -> Order:
-        """Return the order that checks the PIN. A retry with the same PIN is the same attempt."""
-        parts = b"overdraft %d" % request.action, request.request_id
-        try_id = self._view.key_ring.try_id(
-            lambda key: int.from_bytes(keyed_hash(key, *parts, pin_rules.verifier(key, wallet, request.pin)), "big")
-        )
-        return Order(try_id, PIN_ALONE, self._view.tariffs.ledger_of(request.currency), 0, wallet, wallet)
 
     async def _choose(self, wallet: int, request_id: int, action: int) -> PaymentStatus:
         own, opts_in = self._overdraft(wallet), action == pb.ACTION_OPT_IN
@@ -197,7 +182,7 @@ class OverdraftServicer(Servicer, overdraft_pb2_grpc.OverdraftServiceServicer):
             return OK
         if opts_in and not own.terms.limit_max_minor:
             return PaymentStatus.TARIFF_MISSING
-        if opts_in and self._store.columns.item(wallet, Column.FLAGS) & FROZEN_OR_CLOSED:
+        if opts_in and self._store.columns.item(wallet, Column.FLAGS) & SHUT:
             return PaymentStatus.PAYER_FROZEN
         if opts_in and not own.debt_account:
             commands = [_control_account(own.currency), opening(self._store, wallet, AccountKind.DEBT, "Overdraft")]
@@ -250,19 +235,19 @@ class OverdraftServicer(Servicer, overdraft_pb2_grpc.OverdraftServiceServicer):
 
     def _own_lenders(self, request: pb.GetLoanBookRequest) -> set[int]:
         """Return the API key's accounts that any terms have named as the lender. Raises RefusedError if none."""
-        key = parties.key_of(self._keys, request.credential)
+        key = parties.key_of(self._parts.keys, request.credential)
         parties.require(key, RIGHT_READ)
         lenders = self._view.cached(TermsVersions).lenders(request.currency)
         if not (own := {one for one in lenders if parties.own_account(key, one) is not None}):
-            raise RefusedError(REASON_FORBIDDEN, parties.CREDENTIAL, "this API key does not have a lender's account")
+            raise _forbidden("this API key does not have a lender's account")
         return own
 
     def _lenders_key(self, credential: Credential, lender: int, right: Right.ValueType) -> Key:
         """Raises RefusedError."""
-        key = parties.key_of(self._keys, credential)
+        key = parties.key_of(self._parts.keys, credential)
         parties.require(key, right)
         if parties.own_account(key, lender) is None:
-            raise RefusedError(REASON_FORBIDDEN, parties.CREDENTIAL, "this API key does not have the lender's account")
+            raise _forbidden("this API key does not have the lender's account")
         return key
 
     @leader_only
@@ -297,15 +282,11 @@ class OverdraftServicer(Servicer, overdraft_pb2_grpc.OverdraftServiceServicer):
         """
         if not request.HasField("credential") and role_of(context.auth_context()) == "operator":
             if self._maker_checker.of_api_key():
-                raise RefusedError(
-                    REASON_FORBIDDEN, parties.CREDENTIAL, "the lender's API key is needed while maker-checker is on"
-                )
+                raise _forbidden("the lender's API key is needed while maker-checker is on")
             return person_of(context.auth_context()), AMOUNT_MINOR_MAX
         key = self._lenders_key(request.credential, lender, RIGHT_PAY_OUT)
         if request.currency in key.daily_max_minor:
-            raise RefusedError(
-                REASON_FORBIDDEN, parties.CREDENTIAL, "this API key has a daily limit, which draws would get around"
-            )
+            raise _forbidden("this API key has a daily limit, which draws would get around")
         own = next(one for one in key.accounts if one.account_number == lender)
         return key.key_id, own.approval_above_minor if own.HasField("approval_above_minor") else AMOUNT_MINOR_MAX
 
@@ -316,20 +297,20 @@ class OverdraftServicer(Servicer, overdraft_pb2_grpc.OverdraftServiceServicer):
         for index, row in enumerate(request.limits):
             by_phone = self._view.parties.customer(request.currency, row.msisdn) if row.msisdn else 0
             wallet, field = (row.account_number, "account_number") if row.account_number else (by_phone, "msisdn")
+            rule = ""
             if not self._is_customer(wallet) or self._store.columns.item(wallet, Column.LEDGER) != ledger:
                 rule = f"must be a customer's {'ID' if row.account_number else 'phone number'}"
-                problems.append(pb.LimitProblem(index=index, field=field, rule=rule))
             elif row.msisdn and by_phone != wallet:
-                rule = "must be the present number of the customer with this ID, or be left out"
-                problems.append(pb.LimitProblem(index=index, field="msisdn", rule=rule))
+                field, rule = "msisdn", "must be the present number of the customer with this ID, or be left out"
             elif wallet in limits:
-                problems.append(pb.LimitProblem(index=index, field=field, rule="must not be listed twice"))
+                rule = "must not be listed twice"
             elif not 0 <= row.limit_minor <= limit_max_minor:
-                rule = f"must be from 0 to {CURRENCIES[request.currency].text(limit_max_minor)}"
-                problems.append(pb.LimitProblem(index=index, field="limit", rule=rule))
+                field, rule = "limit", f"must be from 0 to {CURRENCIES[request.currency].text(limit_max_minor)}"
             elif row.limit_minor and awaits_lender(self._store, wallet, lender):
+                field = "limit"
                 rule = "must be 0, because this customer's debt was written off; after that it can be raised again"
-                problems.append(pb.LimitProblem(index=index, field="limit", rule=rule))
+            if rule:
+                problems.append(pb.LimitProblem(index=index, field=field, rule=rule))
             limits[wallet] = row.limit_minor
         return limits, problems
 
@@ -347,10 +328,7 @@ class OverdraftServicer(Servicer, overdraft_pb2_grpc.OverdraftServiceServicer):
             return pb.ListOverdraftsResponse(refusal=error.refusal)
         response = await self._page(request, 0 if is_staff else lender)
         if terms is not None and lender:
-            response.limit_max_minor, response.lender_name = (
-                terms.limit_max_minor,
-                self._view.parties.name_of(lender),
-            )
+            response.limit_max_minor, response.lender_name = terms.limit_max_minor, self._view.parties.name_of(lender)
             response.lender_available_minor = self._view.history.available_minor(lender)
         return response
 
@@ -364,13 +342,15 @@ class OverdraftServicer(Servicer, overdraft_pb2_grpc.OverdraftServiceServicer):
             own = self._overdraft(wallet)
             if own.write_off and only_lender not in (0, own.write_off.value.lender):
                 own = replace(own, write_off=None)
-            if (own.debt.entries or own.has_opted_in or own.write_off) and only_lender in (
-                0,
-                own.debt.lender or own.lender,
-            ):
+            is_in_use = own.debt.entries or own.has_opted_in or own.write_off
+            if is_in_use and only_lender in (0, own.debt.lender or own.lender):
                 response.overdrafts.append(own.described(self._view.parties))
             await asyncio.sleep(0)  # Payments must not wait for a page of histories.
         return response
+
+
+def _forbidden(sentence: str) -> RefusedError:
+    return RefusedError(REASON_FORBIDDEN, parties.CREDENTIAL, sentence)
 
 
 def _is_staff(request: pb.ListOverdraftsRequest | pb.GetLoanBookRequest, context: Any) -> bool:

@@ -28,6 +28,7 @@ Amount = Annotated[int, Meta(ge=0, le=10**15)]
 Days = Annotated[int, Meta(ge=0, le=366)]
 Share = Annotated[int, Meta(ge=0, le=WHOLE_BPS)]
 KindName = Literal["send_money", "pay_till", "pay_bill", "buy_airtime", "cash_out"]
+DOCUMENT = RecordType("overdraft", TEXT_KEY, BYTES)
 
 
 class FeeBand(Struct, frozen=True, forbid_unknown_fields=True):
@@ -70,7 +71,6 @@ def _check(terms: OverdraftTerms) -> None:
         raise ValueError("daily_fees: up_to_minor must rise from each band to the next")
 
 
-DOCUMENT = RecordType("overdraft", TEXT_KEY, BYTES)
 TERMS = DatedSetting(DOCUMENT, OverdraftTerms, _check)
 
 

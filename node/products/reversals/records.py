@@ -1,7 +1,5 @@
 """Reads what a payment's receiver has done about it: money sent back through ordinary payments, and disputes.
 
-A dispute is an empty record under the reversal's ID.
-
 A fraudster sends money, persuades the receiver to send it back, and then requests a reversal as well. Everything that
 the receiver has since paid the payer therefore counts as returned. Each amount counts once, against the newest earlier
 payment that has arrived. A payment that is only reserved does not absorb a return, because the fraudster could cancel
@@ -28,6 +26,7 @@ from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
 
 _CODES = (TransferCode.PRINCIPAL, TransferCode.CONVERTED)
+DISPUTE = RecordType("reversal-dispute", ID_KEY, BYTES, author="payments")  # empty; by reversal ID
 
 
 class SentBack(NamedTuple):
@@ -37,7 +36,7 @@ class SentBack(NamedTuple):
 
 def sent_back(past: PaymentHistory, original: StoredPayment) -> SentBack | None:
     """Return what the receiver has sent back, or None if both parties have too many later transfers to scan."""
-    payer, receiver = _parties(past, original)
+    payer, receiver = parties_of(past, original)
     if int(past.row_of(receiver)[LAST_OUT]) < original.timestamp_ns:
         return SentBack()
     found = (sent_back_in(past, original, past.transfers(account)) for account in (receiver, payer))
@@ -46,7 +45,7 @@ def sent_back(past: PaymentHistory, original: StoredPayment) -> SentBack | None:
 
 def sent_back_in(past: PaymentHistory, original: StoredPayment, transfers: Iterable[StoredTransfer]) -> SentBack | None:
     """Compute `sent_back` from one party's transfers, given newest first. Return None if there are too many."""
-    payer, receiver = _parties(past, original)
+    payer, receiver = parties_of(past, original)
     between, ledger = ((payer, receiver), (receiver, payer)), past.received(original).ledger
     is_abroad = ledger != int(original.record["ledger"])
     unmatched_minor, payments = 0, []
@@ -59,7 +58,7 @@ def sent_back_in(past: PaymentHistory, original: StoredPayment, transfers: Itera
         if (sides not in between and not is_abroad) or (stored := _payment(past, transfer)) is None:
             continue
         if is_abroad:  # each leg of a remittance has a liquidity account on one side
-            sides = _parties(past, stored)
+            sides = parties_of(past, stored)
         if sides == (payer, receiver) and past.moved(stored):
             unmatched_minor = max(unmatched_minor - _left_minor(past, stored, ledger), 0)
         elif sides == (receiver, payer) and (left_minor := _left_minor(past, stored, ledger)) > 0:
@@ -78,7 +77,7 @@ def _left_minor(past: PaymentHistory, stored: StoredPayment, ledger: int) -> int
     return int(stored.record["amount_minor"]) * left_minor // received.amount_minor
 
 
-def _parties(past: PaymentHistory, original: StoredPayment) -> tuple[int, int]:
+def parties_of(past: PaymentHistory, original: StoredPayment) -> tuple[int, int]:
     return int(past.paid_by(original).record["payer_account"]), past.received(original).account
 
 
@@ -90,16 +89,12 @@ def _payment(past: PaymentHistory, transfer: StoredTransfer) -> StoredPayment | 
     return stored if past.moved(stored) or past.end(stored) == layout.ACTIVE else None
 
 
-# Records that a payment's receiver disputes a reversal, as an empty record under the reversal's ID.
-#
-# A dispute releases no money, because anyone who was paid by mistake could otherwise dispute and spend it. The deciding
-# operator sees the dispute, and the change feed reports it.
-
-DISPUTE = RecordType("reversal-dispute", ID_KEY, BYTES, author="payments")
-
-
 def dispute_command(reversal: StoredPayment, pin_key: bytes) -> raft_pb2.Command:
-    """Return the command that records a dispute. Its ID is unpredictable, so the payer cannot use it up in advance."""
+    """Return the command that records a dispute. Its ID is unpredictable, so the payer cannot use it up in advance.
+
+    A dispute releases no money, because anyone who was paid by mistake could otherwise dispute and spend it. The
+    deciding operator sees the dispute, and the change feed reports it.
+    """
     request_id = hmac.digest(pin_key, f"{DISPUTE.name} {id_of(reversal):032x}".encode(), "sha256")[:16]
     return DISPUTE.put(id_of(reversal), b"", request_id=request_id, replaces_version=0)
 

@@ -12,9 +12,8 @@ from kibubu.review.v1 import review_pb2
 from node.ledger import layout
 from node.ledger.records import Records, TransferFlag, asked_id, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
-from node.products.reversals import records
 from node.products.reversals.orders import WINDOW_S, decide_by_ns, payee_may_be_offered, payer_may_ask
-from node.products.reversals.records import sent_back, sent_back_in
+from node.products.reversals.records import dispute_time_ns, parties_of, sent_back, sent_back_in
 from node.service.accounts.status import is_closed
 from node.service.accounts.sub_accounts import owner_of
 from node.service.approvals import maker_checker_rules
@@ -52,6 +51,11 @@ from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTr
 
 FIRST_APPROVAL = RecordType("reversal_approval", ID_KEY, BYTES)  # by reversal ID; its author is the approver
 _FEES_RETURNED = (TransferCode.FEE_RETURNED, TransferCode.EXCISE_RETURNED)
+_CODES = (TransferCode.PRINCIPAL, TransferCode.VOUCHER, TransferCode.REVERSAL)
+_SAVINGS_WALK_MAX = 16  # enough for a retry to find the reversal that it has just ended
+_RECEIVED_CODES = (TransferCode.PRINCIPAL, TransferCode.CONVERTED)
+# listed in addition to payments that may have gone to a wrong number
+_OTHERS = (PaymentKind.SEND_TO_UNREGISTERED, PaymentKind.REVERSAL)
 
 
 class ReversalPolicy(Policy):
@@ -72,15 +76,10 @@ def _request_of(store: LedgerStore, stored: StoredPayment) -> ApprovalRequest:
     """A payer who asks for a reversal is not a second approver, because the phone may be the checker's own."""
     record, past, maker = stored.record, PaymentHistory(store), _maker_of(stored)
     ledger, first = int(record["ledger"]), FIRST_APPROVAL.newest(store, id_of(stored))
-    use = maker_checker_rules.Use(
-        maker_checker_rules.REVERSAL,
-        ledger,
-        int(stored.transfers["amount_minor"].sum()),
-        id_of(stored).to_bytes(16, "big"),
-    )
-    money = payment_text(
-        store, ledger, *(int(record[name]) for name in ("amount_minor", "payer_account", "payee_account"))
-    )
+    total_minor = int(stored.transfers["amount_minor"].sum())
+    use = maker_checker_rules.Use(maker_checker_rules.REVERSAL, ledger, total_minor, id_of(stored).to_bytes(16, "big"))
+    amount_minor, payer, payee = (int(record[name]) for name in ("amount_minor", "payer_account", "payee_account"))
+    money = payment_text(store, ledger, amount_minor, payer, payee)
     return ApprovalRequest(
         request_id=ID_KEY(id_of(stored)), summary=f"Return {money}", maker=maker, create_time_ns=stored.timestamp_ns,
         expire_time_ns=decide_by_ns(stored), state=state_of(store, stored),
@@ -106,9 +105,8 @@ class ReversalDecisions:
             return stored
         past = self._view.history
         original = past.payment(payment_id)
-        reserved = (
-            [one for one in past.reversals_of(past.paid_out(original)) if past.end(one)] if original is not None else []
-        )
+        reversals = past.reversals_of(past.paid_out(original)) if original is not None else ()
+        reserved = [one for one in reversals if past.end(one)]
         pending = [one for one in reserved if past.end(one) == layout.ACTIVE]
         if len(pending) > 1:
             receipts = ", ".join(receipt_text(self._store, one) for one in pending)
@@ -172,11 +170,7 @@ def _pending_references(store: LedgerStore) -> list[int]:
 
 
 def _reversals_at(store: LedgerStore, references: list[int]) -> Iterator[StoredPayment]:
-    for leg in map(store.transfer_at, references):
-        if (
-            stored := _reversal(store, int(leg.record["group_id_hi"]) << 64 | int(leg.record["group_id_lo"]))
-        ) is not None:
-            yield stored
+    return filter(None, (_reversal(store, payment_id_of(store.transfer_at(one))) for one in references))
 
 
 def _reversal(store: LedgerStore, payment_id: int) -> StoredPayment | None:
@@ -187,6 +181,7 @@ def _described(store: LedgerStore, stored: StoredPayment) -> review_pb2.Reversal
     """Describe a reversal, with the payment's earlier reversals and the money that its receiver has sent back."""
     past, record = PaymentHistory(store), stored.record
     principals = stored.transfers[stored.transfers["code"] == TransferCode.REVERSAL]
+    to_payer = principals[principals["credit_account"] == record["payee_account"]]
     reversal = review_pb2.Reversal(
         payment_id=id_of(stored).to_bytes(16, "big"),
         original_payment_id=original_of(store, record["reference"]),
@@ -197,11 +192,9 @@ def _described(store: LedgerStore, stored: StoredPayment) -> review_pb2.Reversal
         asked_time_ns=stored.timestamp_ns,
         expire_time_ns=decide_by_ns(stored),
         maker=_maker_of(stored),
-        dispute_time_ns=records.dispute_time_ns(store, stored),
+        dispute_time_ns=dispute_time_ns(store, stored),
         fee_minor=sum(int(leg["amount_minor"]) for leg in stored.transfers if int(leg["code"]) in _FEES_RETURNED),
-        payer_amount_minor=int(
-            principals["amount_minor"][principals["credit_account"] == record["payee_account"]].sum()
-        ),
+        payer_amount_minor=int(to_payer["amount_minor"].sum()),
     )
     for account in principals["debit_account"].tolist():
         if owner_of(store, account):  # The approver sees the balance of all accounts that the money comes from.
@@ -219,7 +212,7 @@ def _described(store: LedgerStore, stored: StoredPayment) -> review_pb2.Reversal
                 amount_minor=int(one.record["amount_minor"]),
                 state=REVIEW_STATES[state_of(store, one)] if past.end(one) else review_pb2.REVIEW_STATE_RELEASED,
                 approver=_checker_of(past, one),
-                dispute_time_ns=records.dispute_time_ns(store, one),
+                dispute_time_ns=dispute_time_ns(store, one),
             )
     if (found := sent_back(past, original)) is None:
         reversal.sent_back_is_unknown = True
@@ -238,29 +231,20 @@ def _checker_of(past: PaymentHistory, reversal: StoredPayment) -> str:
     return past.end_narrative(reversal).partition(b":")[2].decode(errors="replace")
 
 
-# Lists the payments that a customer can return or ask to have returned, each with a three-digit number.
-#
-# A ten-character receipt code is hard to type on a keypad, and a customer who paid a wrong number is in a hurry.
-
-_CODES = (TransferCode.PRINCIPAL, TransferCode.VOUCHER, TransferCode.REVERSAL)
-_SAVINGS_WALK_MAX = 16  # enough for a retry to find the reversal that it has just ended
-_RECEIVED_CODES = (TransferCode.PRINCIPAL, TransferCode.CONVERTED)
-# listed in addition to payments that may have gone to a wrong number
-_OTHERS = (PaymentKind.SEND_TO_UNREGISTERED, PaymentKind.REVERSAL)
-
-
 class PaymentReturns:
+    """Lists the payments that a customer can return or ask to have returned, each with a three-digit number.
+
+    A ten-character receipt code is hard to type on a keypad, and a customer who paid a wrong number is in a hurry.
+    """
+
     def __init__(self, view: LedgerView) -> None:
-        self._store = view.store
-        self._past = view.history
-        self._parties = view.parties
-        self._time_ns = view.time_ns
+        self._view, self._store, self._past = view, view.store, view.history
 
     def of_customer(
         self, currency: str, msisdn: str, as_of_ns: int = 0, *, with_received: bool = False
     ) -> list[payments_pb2.Returnable]:
         """List the customer's reversible payments and pending reversals, newest first, then the payments received."""
-        account = self._parties.customer(currency, msisdn)
+        account = self._view.parties.customer(currency, msisdn)
         transfers = list(self._transfers(account)) if account else []
         undecided = (one for one in self._paid(account, transfers) if not self._past.was_left_with_receiver(one))
         own = self._listed(undecided, transfers, as_of_ns, self.described)
@@ -291,11 +275,11 @@ class PaymentReturns:
         """Return the ID of the payment with this number, or b"". Reversed payments are included, so a retry finds its
         own.
         """
-        account = self._parties.customer(currency, msisdn)
+        account = self._view.parties.customer(currency, msisdn)
         if not account:
             return b""
         found = chain(self._paid(account, self._transfers(account)), self._received(account, self._transfers(account)))
-        return next((_public_id(one) for one in found if number_of(id_of(one)) == number), b"")
+        return next((asked_id(one.record).to_bytes(16) for one in found if number_of(id_of(one)) == number), b"")
 
     def _paid(self, account: int, transfers: Iterable[StoredTransfer]) -> Iterator[StoredPayment]:
         """Yield pending reversals of savings, then the reversible payments and reversals, newest first."""
@@ -339,39 +323,32 @@ class PaymentReturns:
         amount_minor = int(record["amount_minor"])
         if int(record["kind"]) == PaymentKind.REVERSAL or int(record["status"]) == PaymentStatus.VOUCHER_WAITS:
             return amount_minor if self._past.end(stored) == layout.ACTIVE else 0
-        if self._time_ns() > stored.timestamp_ns + WINDOW_S * 1_000_000_000 or not self._past.moved(stored):
+        if self._view.time_ns() > stored.timestamp_ns + WINDOW_S * 1_000_000_000 or not self._past.moved(stored):
             return 0
-        received, payer = self._past.received(stored), int(self._past.paid_by(stored).record["payer_account"])
-        if is_closed(self._store, payer) or is_closed(self._store, received.account):
+        if any(is_closed(self._store, one) for one in parties_of(self._past, stored)):
             return 0
-        left_minor = received.amount_minor - self._past.reversals(id_of(stored))[1]
+        left_minor = self._past.received(stored).amount_minor - self._past.reversals(id_of(stored))[1]
         back = sent_back_in(self._past, stored, transfers) if left_minor > 0 else None
         return left_minor - (back.amount_minor if back is not None else 0)
 
     def _described_as_received(self, stored: StoredPayment, left_minor: int) -> payments_pb2.Returnable:
         shown = self.described(stored, left_minor)
-        shown.other_name, shown.other_number = self._parties.shown(
-            int(self._past.paid_by(stored).record["payer_account"])
-        )
+        shown.other_name, shown.other_number = self._view.parties.shown(parties_of(self._past, stored)[0])
         shown.is_received = True
         return shown
 
     def described(self, stored: StoredPayment, left_minor: int) -> payments_pb2.Returnable:
         record = stored.record
         is_voucher = int(record["kind"]) == PaymentKind.SEND_TO_UNREGISTERED
-        number = reference_text(stored) if is_voucher else self._parties.shown(int(record["payee_account"]))[1]
+        number = reference_text(stored) if is_voucher else self._view.parties.shown(int(record["payee_account"]))[1]
         return payments_pb2.Returnable(
             number=number_of(id_of(stored)),
-            other_name=number if is_voucher else self._parties.name_of(int(record["payee_account"])),
+            other_name=number if is_voucher else self._view.parties.name_of(int(record["payee_account"])),
             amount_minor=left_minor,
             is_asked=int(record["kind"]) == PaymentKind.REVERSAL,
             pay_time_ns=stored.timestamp_ns,
             other_number=number,
             expire_time_ns=decide_by_ns(stored),
-            is_disputed=records.dispute_time_ns(self._store, stored) > 0,
+            is_disputed=dispute_time_ns(self._store, stored) > 0,
             receipt=receipt_text(self._store, stored),
         )
-
-
-def _public_id(stored: StoredPayment) -> bytes:
-    return asked_id(stored.record).to_bytes(16, "big")

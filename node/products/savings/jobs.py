@@ -30,6 +30,7 @@ from node.products.savings.records import CHOICES, NOTICE, PAGE, Choices, DailyP
 from node.products.savings.rules import CARRY, ORDINARY, Day, Earnings, Mask, earnings, last_posting_day
 from node.products.savings.terms import BANK, TAX, TERMS, SavingsTerms, system_account
 from node.service import sources
+from node.service.accounts.status import SHUT
 from node.service.accounts.sub_accounts import SubAccounts
 from node.service.daily_run import DailyRun
 from node.service.payments.view import LedgerView
@@ -40,9 +41,15 @@ from node.storage.batch_codec import open_batch
 from node.storage.books.closings import postings_of
 from node.storage.books.ledger_store import LedgerStore
 
-_OF_THE_RUN = [TransferCode.INTEREST, TransferCode.WITHHOLDING_TAX, TransferCode.SAVINGS_RELEASED]
 _NOT_APPLIED = 0xFFFF | int(OutcomeFlag.DUPLICATE) << 16  # the bits of an outcome that mean refused or duplicate
 _STEP_BYTES = 1 << 20
+_log = logging.getLogger("kibubu.service")
+JOB = "savings"
+PAGE_ACCOUNTS = 500  # The stored pages depend on this number, so it can never change.
+# After each page the run rests this many times as long as the page took, which leaves the node to ordinary payments.
+REST_FACTOR, REST_MAX_S = 4, 0.08
+REFUSALS_MAX = 8  # Each refused account repeats its page. After this many, the later accounts' interest is put off.
+_CODES = (TransferCode.INTEREST, TransferCode.WITHHOLDING_TAX, TransferCode.SAVINGS_RELEASED)
 
 
 class DayEnd:
@@ -87,7 +94,7 @@ class DayEnd:
                 self._add(*postings_of(batch, self._store.first_seen)[:, :3].T)
                 transfers = open_batch(batch).entry.transfers
                 # A customer's own move has the same code as a release, but no day as its reference.
-                own = np.isin(transfers["code"], _OF_THE_RUN) & (transfers["reference"] != 0)
+                own = np.isin(transfers["code"], _CODES) & (transfers["reference"] != 0)
                 own &= (transfers["reference"] < self._day) & (batch.outcomes[:, 0] & _NOT_APPLIED == 0)
                 self._add(*(transfers[name][own] for name in ("credit_account", "debit_account", "amount_minor")))
             self._read_to = batch.position  # Last, so that no later page skips an entry that could not be read.
@@ -96,16 +103,6 @@ class DayEnd:
         for accounts, sign in (debited, -1), (credited, 1):
             is_known = accounts < len(self._gained_minor)
             np.add.at(self._gained_minor, accounts[is_known].astype(np.int64), sign * amounts_minor[is_known])
-
-
-_log = logging.getLogger("kibubu.service")
-JOB = "savings"
-PAGE_ACCOUNTS = 500  # The stored pages depend on this number, so it can never change.
-# After each page the run rests this many times as long as the page took, which leaves the node to ordinary payments.
-REST_FACTOR, REST_MAX_S = 4, 0.08
-REFUSALS_MAX = 8  # Each refused account repeats its page. After this many, the later accounts' interest is put off.
-_SHUT = int(AccountFlag.FROZEN | AccountFlag.CLOSED)
-_CODES = (TransferCode.INTEREST, TransferCode.WITHHOLDING_TAX, TransferCode.SAVINGS_RELEASED)
 
 
 class PageAccountsDifferError(Exception):
@@ -156,9 +153,8 @@ class _OneDay:
             transaction = Transaction(self._store, self._time_ns(), PAGE.author)
             if (stored := transaction.read_or_empty(PAGE, key)).day >= self._day:
                 break
-            if len(stored.carry) > len(accounts) or not np.array_equal(
-                stored.accounts, accounts[: len(stored.accounts)]
-            ):
+            named = stored.accounts
+            if len(stored.carry) > len(accounts) or not np.array_equal(named, accounts[: len(named)]):
                 raise PageAccountsDifferError
             before = np.concatenate([stored.carry, np.zeros(len(accounts) - len(stored.carry), CARRY)])
             rows, balances_minor = await day_end.read(accounts)
@@ -208,9 +204,8 @@ class _OneDay:
     ) -> None:
         transaction.put_if_changed(PAGE, key, page)
         for at in np.flatnonzero(released_minor > 0).tolist():
-            transaction.overwrite(
-                NOTICE, owners.item(at), SavingsNotice(SAVINGS_ACTION_RELEASE, released_minor.item(at))
-            )
+            notice = SavingsNotice(SAVINGS_ACTION_RELEASE, released_minor.item(at))
+            transaction.overwrite(NOTICE, owners.item(at), notice)
 
     def _state(
         self, rows: Int64s, owners: Int64s, balances_minor: Int64s, choices: dict[int, Choices], is_due: Mask
@@ -230,12 +225,12 @@ class _OneDay:
                     rates_bps[at] = ORDINARY
                 savings = self._index.of(owner, AccountKind.SAVINGS)
                 release_to[at] = savings if lock.last_day <= self._day and self._is_open(savings) else 0
-        can_move = (rows[:, Column.FLAGS] & _SHUT == 0) & (self._is_open(self._bank) and self._is_open(self._tax))
+        can_move = (rows[:, Column.FLAGS] & SHUT == 0) & (self._is_open(self._bank) and self._is_open(self._tax))
         is_paid = can_move & np.where(is_locked, release_to > 0, is_due)
         return Day(balances_minor, rates_bps, earns, is_paid, is_early), release_to * is_paid
 
     def _is_open(self, account: int) -> bool:
-        return account > 0 and not self._store.columns.item(account, Column.FLAGS) & _SHUT
+        return account > 0 and not self._store.columns.item(account, Column.FLAGS) & SHUT
 
     def _transfers(
         self, accounts: Int64s, earned: Earnings, release_to: Int64s, released_minor: Int64s

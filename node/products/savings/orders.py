@@ -36,6 +36,7 @@ WITHDRAW = replace(
     is_only_watched=True, hands_over_at_once=True, checks_lists=False,
 )  # fmt: skip
 LOCK = replace(SAVE, kind=new_kind("LOCK_SAVINGS", 24))
+_KINDS = frozenset({SAVE.kind, WITHDRAW.kind, LOCK.kind})
 
 
 def make_order(view: LedgerView, request: Request) -> Order | PaymentStatus:
@@ -80,9 +81,8 @@ def _check_deposits(view: LedgerView, batch: FastRows) -> Mask:
     saved_minor = np.maximum(batch.payees[:, Column.CREDITS_POSTED] - batch.payees[:, Column.DEBITS_POSTED], 0)
     locks = view.cached(SubAccounts).of_each(batch.rows[:, PAYER], AccountKind.LOCKED_SAVINGS)
     if locks.any():
-        saved_minor += (
-            view.store.columns[locks, Column.CREDITS_POSTED] - view.store.columns[locks, Column.DEBITS_POSTED]
-        )
+        columns = view.store.columns
+        saved_minor += columns[locks, Column.CREDITS_POSTED] - columns[locks, Column.DEBITS_POSTED]
     is_over: Mask = is_deposit & (batch.rows[:, AMOUNT] > largest_minor - saved_minor)
     return is_over
 
@@ -119,7 +119,6 @@ def _limit_broken(view: LedgerView, context: Context, from_at: int, to_at: int, 
     return limit_broken(context.accounts, tiers, from_at, to_at, amount_minor, TransferCode.PRINCIPAL, context.now_ns)
 
 
-_KINDS = frozenset({SAVE.kind, WITHDRAW.kind, LOCK.kind})
 # Only deposits take the fast path, and `_check_deposits` covers what it does not check of either rule.
 RULES = (
     PaymentRule("savings account states", _account_states, kinds=_KINDS, check_rows=_check_deposits),

@@ -30,6 +30,9 @@ from node.service.records.record_type import RecordType, always, never
 from node.service.rpc.errors import InvalidRequestError
 from node.storage.books.ledger_store import LedgerStore
 
+_HEADER, _UNNAMED, _FORMAT = struct.Struct("<BI"), 1, 2
+_ACCOUNT, _OVERDUE = np.dtype("<u4"), 1 << 31  # The mark is the top bit of the stored account number.
+
 
 class Lock(Struct, frozen=True):
     """The terms of locked savings. They are released after the end of `last_day`, which is counted from 1970."""
@@ -55,8 +58,7 @@ class SavingsNotice(JsonRecord, frozen=True):
 
 
 CHOICES = RecordType("savings-choices", NUMBER_KEY, versioned_json(Choices))  # by wallet
-# by wallet
-NOTICE = RecordType("savings-notice", NUMBER_KEY, versioned_json(SavingsNotice), is_finished=always)
+NOTICE = RecordType("savings-notice", NUMBER_KEY, versioned_json(SavingsNotice), is_finished=always)  # by wallet
 
 
 def today(view: LedgerView, wallet: int) -> int:
@@ -98,10 +100,6 @@ def notice_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event:
     return feed_pb2.Event(savings=event)
 
 
-_HEADER, _UNNAMED, _FORMAT = struct.Struct("<BI"), 1, 2
-_ACCOUNT, _OVERDUE = np.dtype("<u4"), 1 << 31  # The mark is the top bit of the stored account number.
-
-
 class DailyPage(NamedTuple):
     day: int  # the last day that is done
     carry: Records
@@ -115,10 +113,8 @@ def _decode_page(body: bytes) -> DailyPage:
         raise ValueError(f"savings page: format {found} is that of a newer release")
     named = 0 if found == _UNNAMED else (len(body) - _HEADER.size) // (_ACCOUNT.itemsize + CARRY.itemsize)
     marked = np.frombuffer(body, _ACCOUNT, named, _HEADER.size)
-    accounts, carry = (
-        marked.astype(np.int64) % _OVERDUE,
-        np.frombuffer(body, CARRY, offset=_HEADER.size + marked.nbytes),
-    )
+    accounts = marked.astype(np.int64) % _OVERDUE
+    carry = np.frombuffer(body, CARRY, offset=_HEADER.size + marked.nbytes)
     return DailyPage(day, carry, accounts, accounts[marked >= _OVERDUE])
 
 

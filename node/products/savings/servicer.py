@@ -12,29 +12,22 @@ from msgspec.structs import replace
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.statuses import CommandStatus, PaymentStatus
-from node.payments import pin as pin_rules
-from node.payments.kinds import PIN_ALONE
 from node.payments.plan import derived_id
 from node.products.savings.jobs import daily_run
 from node.products.savings.records import CHOICES, NOTICE, Lock, SavingsNotice, release_time_ns, savings_of, today
 from node.products.savings.rules import last_posting_day
 from node.products.savings.terms import BALANCE_MINOR_MAX, BANK, SavingsTerms, system_account, terms_now
-from node.service.accounts.status import is_locked
 from node.service.accounts.sub_accounts import opening
-from node.service.payments.order import OK, Order
-from node.service.product import NodeParts
+from node.service.payments.order import OK
+from node.service.product import NodeParts, ProductServicer
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
-from node.service.rpc.guard import Servicer, leader_only
-from node.service.settings.key_ring import keyed_hash
-
-Commands = list[raft_pb2.Command]
+from node.service.rpc.guard import leader_only
 
 
-class SavingsServicer(Servicer, savings_pb2_grpc.SavingsServiceServicer):
+class SavingsServicer(ProductServicer, savings_pb2_grpc.SavingsServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
-        self._view, self._pipeline, self._admission = parts.view, parts.pipeline, parts.admission
-        self._barrier, self._guard = parts.barrier, parts.guard
+        super().__init__(parts)
         self._changing: set[int] = set()  # the wallets with a change that is not applied yet
 
     async def GetSavingsTerms(self, request: pb.GetSavingsTermsRequest, context: Any) -> pb.GetSavingsTermsResponse:
@@ -42,7 +35,7 @@ class SavingsServicer(Servicer, savings_pb2_grpc.SavingsServiceServicer):
         if (terms := terms_now(self._view, request.currency)) is None:
             return pb.GetSavingsTermsResponse()
         last_day = daily_run(self._view, self._admission).last_day(terms.currency)
-        last_day = last_day and last_posting_day(self._view.store, terms.currency, last_day)
+        last_day = last_day and last_posting_day(self._store, terms.currency, last_day)
         return pb.GetSavingsTermsResponse(
             bank=terms.bank,
             bands=[pb.InterestBand(from_minor=one.from_minor, rate_bps=one.rate_bps) for one in terms.bands],
@@ -50,13 +43,13 @@ class SavingsServicer(Servicer, savings_pb2_grpc.SavingsServiceServicer):
             locks=[pb.LockTerm(days=one.days, rate_bps=one.rate_bps) for one in terms.locks],
             unlock_wait_days=terms.unlock_wait_days,
             balance_max_minor=terms.balance_max_minor,
-            bank_account=system_account(self._view.store, terms.currency, BANK),
+            bank_account=system_account(self._store, terms.currency, BANK),
             interest_paid_until_ns=CURRENCIES[terms.currency].clock.day_start_ns(last_day + 1) if last_day else 0,
         )
 
     async def GetSavings(self, request: pb.GetSavingsRequest, context: Any) -> pb.GetSavingsResponse:
         await self._barrier()
-        if not 0 < request.account_number <= self._view.store.accounts_total:
+        if not 0 < request.account_number <= self._store.accounts_total:
             raise InvalidRequestError("account_number: must be the number of an account")
         return pb.GetSavingsResponse(savings=savings_of(self._view, request.account_number))
 
@@ -70,30 +63,21 @@ class SavingsServicer(Servicer, savings_pb2_grpc.SavingsServiceServicer):
         wallet = view.parties.customer(request.currency, request.msisdn)
         if not wallet or view.parties.kind_of(wallet) != AccountKind.CUSTOMER:
             return _response(PaymentStatus.PAYER_NOT_FOUND)
-        outcome = await self._pipeline.decide(self._pin_try(wallet, request), request.pin)
+        purpose = b"savings %d" % request.action
+        outcome = await self._check_pin(request.currency, wallet, request.pin, purpose, request.request_id)
         if outcome.status:
             return _response(PaymentStatus(outcome.status), pin_tries_left=outcome.pin_tries_left)
-        # A retry gets the first verdict, which must not outlast a block or the PIN itself.
-        if is_locked(view.store, wallet):
-            return _response(PaymentStatus.PIN_LOCKED)
+        # A retry gets the first verdict, which must not outlast the PIN itself.
         if outcome.timestamp_ns < view.store.columns.item(wallet, Column.PIN_SET_NS):
             return _response(PaymentStatus.REQUEST_EXPIRED)
         status = OK if request.action == pb.SAVINGS_ACTION_READ else await self._change(wallet, terms, request)
         return _response(status) if status else _response(OK, savings=savings_of(view, wallet))
 
-    def _pin_try(self, wallet: int, request: pb.ManageSavingsRequest) -> Order:
-        parts = (b"savings %d" % request.action, request.request_id)
-        try_id = self._view.key_ring.try_id(
-            lambda key: int.from_bytes(keyed_hash(key, *parts, pin_rules.verifier(key, wallet, request.pin)), "big")
-        )
-        return Order(try_id, PIN_ALONE, self._view.tariffs.ledger_of(request.currency), 0, wallet, wallet)
-
     async def _change(self, wallet: int, terms: SavingsTerms, request: pb.ManageSavingsRequest) -> PaymentStatus:
-        store = self._view.store
         change_id = derived_id(int.from_bytes(request.request_id, "big"), f"savings {request.action}", wallet)
-        if store.remembered(change_id.to_bytes(16, "big")) is not None:
+        if self._store.remembered(change_id.to_bytes(16, "big")) is not None:
             return OK
-        if store.columns.item(wallet, Column.FLAGS) & AccountFlag.FROZEN:
+        if self._store.columns.item(wallet, Column.FLAGS) & AccountFlag.FROZEN:
             return PaymentStatus.PAYER_FROZEN
         if wallet in self._changing:
             raise NotAppliedError("another change of these savings is in progress; try again")
@@ -101,11 +85,10 @@ class SavingsServicer(Servicer, savings_pb2_grpc.SavingsServiceServicer):
         if isinstance(decided, PaymentStatus):
             return decided
         commands, notice = decided
+        commands.append(NOTICE.put(wallet, notice, request_id=change_id))
         self._changing.add(wallet)
         try:
-            applied = await self._admission.submit(
-                commands=[*commands, NOTICE.put(wallet, notice, request_id=change_id)]
-            )
+            applied = await self._admission.submit(commands=commands)
         finally:
             self._changing.discard(wallet)
         is_done = all(one.status in (CommandStatus.OK, CommandStatus.EXISTS) for one in applied.commands)
@@ -113,9 +96,9 @@ class SavingsServicer(Servicer, savings_pb2_grpc.SavingsServiceServicer):
 
     def _decide(
         self, wallet: int, terms: SavingsTerms, request: pb.ManageSavingsRequest
-    ) -> tuple[Commands, SavingsNotice] | PaymentStatus:
+    ) -> tuple[list[raft_pb2.Command], SavingsNotice] | PaymentStatus:
         """Return the commands of a change and its notice, or a refusal, or OK if there is nothing to change."""
-        view, store, action = self._view, self._view.store, request.action
+        view, store, action = self._view, self._store, request.action
         savings, old, commands = savings_of(view, wallet), CHOICES.read_or_empty(store, wallet), []
         if not terms.balance_max_minor and action in (pb.SAVINGS_ACTION_OPEN, pb.SAVINGS_ACTION_START_LOCK):
             return PaymentStatus.TARIFF_MISSING

@@ -25,6 +25,7 @@ WHOLE_BPS = 10_000
 # With these two limits, the interest of a whole term fits in 64 bits before it is divided.
 BALANCE_MINOR_MAX, LOCK_DAYS_MAX = 10**12, 730
 _Rate = Annotated[int, Meta(ge=0, le=WHOLE_BPS)]
+SAVINGS = RecordType("savings", TEXT_KEY, BYTES)
 
 
 class InterestBand(Struct, frozen=True, forbid_unknown_fields=True):
@@ -68,7 +69,6 @@ def _check(terms: SavingsTerms) -> None:
         raise ValueError("tiers: balance_max_minor must not be above the document's own balance_max_minor")
 
 
-SAVINGS = RecordType("savings", TEXT_KEY, BYTES)
 TERMS = DatedSetting(SAVINGS, SavingsTerms, _check)
 
 
@@ -128,8 +128,6 @@ def _check_accounts(store: LedgerStore, currency: str) -> None:
             raise ValueError(
                 f"currency: first create an account of the kind {kind.name.lower()} with the handle {currency}/{name}"
             )
-    if store.columns.item(system_account(store, currency, BANK), Column.FLAGS) & _BOUNDED:
+    bank_flags = store.columns.item(system_account(store, currency, BANK), Column.FLAGS)
+    if bank_flags & AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS:
         raise ValueError(f"currency: the account {currency}/{BANK} must be allowed to go below zero")
-
-
-_BOUNDED = int(AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS)

@@ -36,9 +36,8 @@ class AskStandingOrderKind(OrderKind):
         if not 0 < len(ask.name) <= NAME_LENGTH_MAX:
             raise RefusedError(common.REASON_INVALID, "name", f"must have 1 to {NAME_LENGTH_MAX} characters")
         payee = common.Party(kind=_HANDLES[terms.kind], number=terms.payee)
-        operation.account_number = parties.require_own_account(
-            self._view, key, payee, terms.currency, "payee"
-        ).account_number
+        payee = parties.require_own_account(self._view, key, payee, terms.currency, "payee")
+        operation.account_number = payee.account_number
         if problem := rules.schedule_problem(terms, book.today(terms.currency)):
             field, _, rule = problem.partition(": ")
             raise RefusedError(common.REASON_INVALID, field, rule)

@@ -19,8 +19,9 @@ from kibubu_client.country_clock import clock_of
 from node.ledger.statuses import PaymentStatus
 from node.products.bulk.public import TimeSlicer
 from node.products.standing_orders import orders, rules
-from node.products.standing_orders.records import CURSOR, ORDER, RUN, OrderStore, is_closed
+from node.products.standing_orders.records import CURSOR, ORDER, RUN, OrderStore
 from node.products.standing_orders.terms import SETTINGS, settings_now
+from node.service.accounts.status import is_closed
 from node.service.payments.order import Order
 from node.service.payments.stored import StoredPayments
 from node.service.product import NodeParts
@@ -95,7 +96,7 @@ class OrderRun:
 
     def _is_due(self, stored: pb.StoredOrder, day: int) -> bool:
         is_active = stored.state == pb.ORDER_STATE_ACTIVE and stored.active_from_day <= day
-        return is_active and rules.is_due(stored.terms, day) and not is_closed(self._view, stored.account_number)
+        return is_active and rules.is_due(stored.terms, day) and not is_closed(self._view.store, stored.account_number)
 
     async def _pay_day(self, currency: str, run: pb.Run, term: int, *, is_too_late: bool) -> None:
         """Pay the day's orders from its cursor on, and add them to `run`.

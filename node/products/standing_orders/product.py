@@ -58,10 +58,7 @@ def _scheduled(view: LedgerView, account: int) -> Iterator[Holding]:
 PRODUCT = Product(
     holdings=Holdings(items=_scheduled, export=_export),
     settings=[Setting(SETTINGS.record.name, SETTINGS.check_document)],
-    notifications=[
-        Notification(ORDER.name, _state_changed),
-        Notification(NOTICE.name, _noticed),
-    ],
+    notifications=[Notification(ORDER.name, _state_changed), Notification(NOTICE.name, _noticed)],
     services=[Service(add_StandingOrdersServiceServicer_to_server, StandingOrdersServicer)],
     permissions={
         "kibubu.standing_orders.v1.StandingOrdersService": {

@@ -7,7 +7,7 @@ from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
 
 from kibubu_client.country_clock import clock_of
 from kibubu_client.phones import normalised
-from node.ledger.columns import AccountFlag, AccountKind, Column
+from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.plan import content_hash
 from node.payments.tariffs import Fee
@@ -15,6 +15,7 @@ from node.products.savings.public import SAVE
 from node.products.standing_orders import orders, rules
 from node.products.standing_orders.terms import settings_now
 from node.service import sources
+from node.service.accounts.status import is_closed
 from node.service.operations.paging import EVER, appended
 from node.service.operations.stored import Draft
 from node.service.payments.order import OK
@@ -42,10 +43,6 @@ _OF_TODAY = (PaymentStatus.DAY_LIMIT_EXCEEDED, PaymentStatus.WEEK_LIMIT_EXCEEDED
 
 def key_of(stored: pb.StoredOrder) -> str:
     return f"{stored.terms.currency}/{rules.slot_of(stored.terms)}/{stored.account_number:010}/{stored.number}"
-
-
-def is_closed(view: LedgerView, account: int) -> bool:
-    return bool(view.store.columns.item(account, Column.FLAGS) & AccountFlag.CLOSED)
 
 
 class OrderStore:
@@ -95,7 +92,7 @@ class OrderStore:
         has_expired = stored.state == pb.ORDER_STATE_REQUESTED and self.draft.now_ns >= stored.expire_time_ns
         if has_expired or stored.state == pb.ORDER_STATE_CANCELLED:
             return True
-        return is_closed(self._view, stored.account_number) or not self.next_day(stored)
+        return is_closed(self._view.store, stored.account_number) or not self.next_day(stored)
 
     def drafted(self, account: int, terms: pb.Terms) -> pb.StoredOrder | PaymentStatus:
         """Return a new order that is not stored yet, or why these terms cannot be paid. The schedule must be valid."""
@@ -176,7 +173,5 @@ class OrderStore:
 
 def digest_of(stored: pb.StoredOrder, fee_minor: int) -> int:
     """Return a short hash of what a confirmation screen shows that the customer did not type."""
-    terms = stored.terms
-    return (
-        content_hash(terms.kind, "", str(stored.payee_account), fee_minor, terms.currency, str(terms.first_day)) >> 12
-    )
+    terms, payee = stored.terms, str(stored.payee_account)
+    return content_hash(terms.kind, "", payee, fee_minor, terms.currency, str(terms.first_day)) >> 12

@@ -14,29 +14,21 @@ from kibubu.standing_orders.v1.standing_orders_pb2 import StandingOrderResponse 
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.phones import normalised
 from node.ledger.statuses import PaymentKind, PaymentStatus
-from node.payments import pin as pin_rules
-from node.payments.kinds import PIN_ALONE
 from node.payments.plan import derived_id
 from node.products.standing_orders import orders, rules
 from node.products.standing_orders.records import RUN, OrderStore, digest_of
-from node.service.accounts.status import is_locked
 from node.service.operations.stored import Draft
-from node.service.payments.order import OK, Order
+from node.service.payments.order import OK
 from node.service.payments.stored import StoredPayments
-from node.service.product import NodeParts
+from node.service.product import ProductServicer
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError
-from node.service.rpc.guard import Servicer, leader_only
-from node.service.settings.key_ring import keyed_hash
+from node.service.rpc.guard import leader_only
 
 RUNS_LISTED_MAX, INSTALMENTS_LISTED_MAX = 62, 12
 
 
-class StandingOrdersServicer(Servicer, standing_orders_pb2_grpc.StandingOrdersServiceServicer):
-    def __init__(self, parts: NodeParts) -> None:
-        self._view, self._pipeline, self._operations = parts.view, parts.pipeline, parts.operations
-        self._admission, self._barrier, self._guard = parts.admission, parts.barrier, parts.guard
-
+class StandingOrdersServicer(ProductServicer, standing_orders_pb2_grpc.StandingOrdersServiceServicer):
     @leader_only
     async def QuoteStandingOrder(self, request: pb.QuoteStandingOrderRequest, context: Any) -> Response:
         await self._barrier()
@@ -56,36 +48,27 @@ class StandingOrdersServicer(Servicer, standing_orders_pb2_grpc.StandingOrdersSe
     async def CreateStandingOrder(self, request: pb.CreateStandingOrderRequest, context: Any) -> Response:
         request_id = id_from_bytes(request.request_id, "request_id")
         await self._barrier()
-        earlier = OrderStore(self._view).created_by(_id_by_phone(request))
-        account = (
-            earlier.account_number if earlier else self._view.parties.customer(request.terms.currency, request.msisdn)
-        )
+        view, currency = self._view, request.terms.currency
+        earlier = OrderStore(view).created_by(_id_by_phone(request))
+        account = earlier.account_number if earlier else view.parties.customer(currency, request.msisdn)
         if not account:
             return _response(PaymentStatus.PAYER_NOT_FOUND)
         credentials = orders.credentials_of(self._view, account)
-        if refusal := await self._check_pin(account, request.terms.currency, request, credentials):
+        if refusal := await self._pin_refusal(account, currency, request, credentials):
             return refusal
         hides_name = await self._hides_name(account, request.terms)
         own_id = derived_id(request_id, "standing order", account).to_bytes(16, "big")
-        return await self._operations.write(partial(self._create, account, own_id, request, credentials, hides_name))
+        create = partial(self._create, account, own_id, request, credentials, hides_name)
+        return await self._parts.operations.write(create)
 
-    async def _check_pin(
+    async def _pin_refusal(
         self, account: int, currency: str, request: pb.CreateStandingOrderRequest | pb.ChangeStandingOrderRequest,
         credentials: tuple[int, int],
     ) -> Response | None:  # fmt: skip
         """Return the refusal of a PIN, or None. A retry is the same attempt only while the PIN and SIM are the same."""
-        parts = (b"standing order %d %d" % credentials, request.request_id)
-        try_id = self._view.key_ring.try_id(
-            lambda key: int.from_bytes(keyed_hash(key, *parts, pin_rules.verifier(key, account, request.pin)), "big")
-        )
-        order = Order(try_id, PIN_ALONE, self._view.tariffs.ledger_of(currency), 0, account, account)
-        outcome = await self._pipeline.decide(order, request.pin)
-        if outcome.status:
-            return Response(
-                status=outcome.status, status_name=outcome.status_name, pin_tries_left=outcome.pin_tries_left
-            )
-        # Guesses are not counted while the PIN is locked, so a retry must not confirm one.
-        return _response(PaymentStatus.PIN_LOCKED) if is_locked(self._view.store, account) else None
+        purpose = b"standing order %d %d" % credentials
+        outcome = await self._check_pin(currency, account, request.pin, purpose, request.request_id)
+        return _response(PaymentStatus(outcome.status), tries_left=outcome.pin_tries_left) if outcome.status else None
 
     def _create(
         self, account: int, request_id: bytes, request: pb.CreateStandingOrderRequest, credentials: tuple[int, int],
@@ -118,7 +101,7 @@ class StandingOrdersServicer(Servicer, standing_orders_pb2_grpc.StandingOrdersSe
         credentials = orders.credentials_of(self._view, account)
         if request.state == pb.ORDER_STATE_ACTIVE:
             id_from_bytes(request.request_id, "request_id")
-            if refusal := await self._check_pin(account, request.currency, request, credentials):
+            if refusal := await self._pin_refusal(account, request.currency, request, credentials):
                 return refusal
         return await self._write_change(account, request, credentials)
 
@@ -131,7 +114,7 @@ class StandingOrdersServicer(Servicer, standing_orders_pb2_grpc.StandingOrdersSe
     async def _write_change(
         self, account: int, request: pb.ChangeStandingOrderRequest, credentials: tuple[int, int]
     ) -> Response:
-        response = await self._operations.write(partial(self._change, account, request, credentials))
+        response = await self._parts.operations.write(partial(self._change, account, request, credentials))
         if response is None:
             busy = "an instalment of this order is being paid; nothing was applied, so try again"
             raise self._guard.queue_full("same_payment", busy)
@@ -167,7 +150,7 @@ class StandingOrdersServicer(Servicer, standing_orders_pb2_grpc.StandingOrdersSe
             stored.state = request.state
         book.save(stored)
         if is_request:
-            self._operations.wake(stored.operation_id)
+            self._parts.operations.wake(stored.operation_id)
         return _response(OK, book.shown(stored))
 
     async def ListStandingOrders(
@@ -206,7 +189,7 @@ class StandingOrdersServicer(Servicer, standing_orders_pb2_grpc.StandingOrdersSe
         if request.currency not in CURRENCIES:
             raise InvalidRequestError("currency: must be a known currency code")
         await self._barrier()
-        versions = RUN.versions(self._view.store, request.currency, limit=RUNS_LISTED_MAX)
+        versions = RUN.versions(self._store, request.currency, limit=RUNS_LISTED_MAX)
         return pb.ListRunsResponse(runs=[one.value for one in versions])
 
 
@@ -231,8 +214,8 @@ def _is_same(earlier: pb.StoredOrder, request: pb.CreateStandingOrderRequest) ->
     return has_same_terms and digest_of(earlier, earlier.fee_max_minor) == request.quote_digest
 
 
-def _response(status: PaymentStatus, order: pb.StandingOrder | None = None) -> Response:
-    return Response(status=status, status_name=status.name.lower(), order=order)
+def _response(status: PaymentStatus, order: pb.StandingOrder | None = None, *, tries_left: int = 0) -> Response:
+    return Response(status=status, status_name=status.name.lower(), order=order, pin_tries_left=tries_left)
 
 
 def _too_many() -> Response:

@@ -12,6 +12,7 @@ from node.service.records.record_type import RecordType
 from node.service.settings.dated import Dated, DatedSetting
 
 ORDERS_MAX = 20
+DOCUMENT = RecordType("standing_orders", TEXT_KEY, BYTES)
 
 
 class Settings(Dated, frozen=True, kw_only=True):
@@ -20,7 +21,6 @@ class Settings(Dated, frozen=True, kw_only=True):
     orders_max: Annotated[int, Meta(ge=0, le=ORDERS_MAX)] = 10  # for each customer; 0 stops new orders
 
 
-DOCUMENT = RecordType("standing_orders", TEXT_KEY, BYTES)
 SETTINGS = DatedSetting(DOCUMENT, Settings, lambda settings: None)
 
 

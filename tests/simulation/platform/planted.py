@@ -82,7 +82,7 @@ FAULTS = {
     ),
     "request_paid_twice": ("products.pay_requests.orders:pay", "first_id=requests.paid_id(pay_request)", ""),
     "returns_exceed_payment": (
-        "products.reversals.orders:_order", "= received.amount_minor - taken.sum_minor", "= received.amount_minor",
+        "products.reversals.orders:_Reversal._order", " - self._reversed_minor", "",
     ),
     "unapproved_batch_pays": (
         "products.bulk.servicer:BulkServicer.PayRows", "!= pb.BATCH_STATE_APPROVED",

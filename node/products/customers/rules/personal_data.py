@@ -48,12 +48,8 @@ from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.roles import APPROVERS
 from node.storage.books.ledger_store import LedgerStore
 
-# Finds all the accounts and registrations of one person, for a freeze, an export or an erasure.
-#
-# Accounts belong to one person if they have the same ID and that is credible: the ID was verified for both, or both had
-# the same phone number. Anybody can type another person's ID number when registering by phone.
-
 SCANNED_AT_ONCE = 4_096  # accounts
+REFERENCE_LENGTH_MAX, HOLDS_MAX = 64, 20
 
 
 class Person(NamedTuple):
@@ -79,7 +75,11 @@ def find_person(store: LedgerStore, wanted: pb.Person) -> Person:
 
 
 def holder_of(store: LedgerStore, account: int) -> Person:
-    """Return the person who holds a customer's wallet."""
+    """Return the person who holds a customer's wallet.
+
+    Accounts belong to one person if they have the same ID and that is credible: the ID was verified for both, or both
+    had the same phone number. Anybody can type another person's ID number when registering by phone.
+    """
     currency, customer = BY_NUMBER[store.columns.item(account, Column.LEDGER)].letters, CUSTOMER.read(store, account)
     if customer is None:
         return Person(currency, [account], [], [])
@@ -108,7 +108,7 @@ def phones_of(store: LedgerStore, account: int, keys: Sequence[str] = (PHONE, FO
     return [value for key, value in profile.handles if key in keys] if profile is not None else []
 
 
-def settings_of(store: LedgerStore, currency: str) -> CustomerSettings:
+def _settings_of(store: LedgerStore, currency: str) -> CustomerSettings:
     document = store.document(customer_settings.KIND, currency)
     return NOTHING_OFFERED if document is None else customer_settings.settings_from(document.body)
 
@@ -142,15 +142,14 @@ def _closed_wallets(store: LedgerStore, ledger: int) -> Iterator[int]:
     columns, end = store.columns, store.accounts_total + 1
     for first in range(1, end, SCANNED_AT_ONCE):
         numbers = np.arange(first, min(first + SCANNED_AT_ONCE, end))
-        is_wallet = (columns[numbers, Column.KIND] == AccountKind.CUSTOMER) & (
-            columns[numbers, Column.LEDGER] == ledger
-        )
-        empty = numbers[is_wallet & (columns[numbers, Column.CREDITS_POSTED] == columns[numbers, Column.DEBITS_POSTED])]
+        is_wallet = columns[numbers, Column.KIND] == AccountKind.CUSTOMER
+        is_empty = columns[numbers, Column.CREDITS_POSTED] == columns[numbers, Column.DEBITS_POSTED]
+        empty = numbers[is_wallet & is_empty & (columns[numbers, Column.LEDGER] == ledger)]
         yield from empty[columns[empty, Column.FLAGS] & AccountFlag.CLOSED > 0].tolist()
 
 
 def _by_id(store: LedgerStore, wanted: pb.Person) -> Person:
-    kind = wanted.id_kind or settings_of(store, wanted.currency).usual_id_kind
+    kind = wanted.id_kind or _settings_of(store, wanted.currency).usual_id_kind
     if kind not in ID_KINDS:
         raise InvalidRequestError(f"id_kind: must be one of {', '.join(ID_KINDS)}")
     holders = _with_id(store, wanted.currency, Identity(kind, read_id_number(wanted.id_number), ""))
@@ -163,13 +162,12 @@ def _only_person(store: LedgerStore, accounts: Sequence[int], field: str) -> Per
     person = holder_of(store, accounts[0])
     if not set(accounts) <= set(person.accounts):
         raise InvalidRequestError(
-            f"{field}: the accounts {listed_accounts(accounts)} may belong to different people; "
-            "give one account's number"
+            f"{field}: the accounts {_listed(accounts)} may belong to different people; give one account's number"
         )
     return person
 
 
-def listed_accounts(accounts: Iterable[int]) -> str:
+def _listed(accounts: Iterable[int]) -> str:
     return ", ".join(f"#{account}" for account in accounts)
 
 
@@ -203,9 +201,6 @@ def _is_of(attempt: Registration, customer: Customer) -> bool:
     typed, identity = attempt.customer, customer.identity
     is_namesake = (typed.name.casefold(), typed.identity.birth_date) == (customer.name.casefold(), identity.birth_date)
     return is_namesake or typed.identity.id_number == identity.id_number
-
-
-REFERENCE_LENGTH_MAX, HOLDS_MAX = 64, 20
 
 
 def hold_keys(store: LedgerStore, person: Person) -> list[str]:
@@ -258,7 +253,7 @@ def _summarise_release(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summa
     accounts = [int(put.key) for put in puts if len(put.key) < 2 * KEY_ID_BYTES]
     before = LEGAL_HOLD.at(store, puts[0].key, puts[0].replaces_version).value.references
     (released,) = {*before} - {*LEGAL_HOLD.decode(puts[0].body).references}
-    whose = f"account {listed_accounts(accounts)}" if accounts else "a registration"
+    whose = f"account {_listed(accounts)}" if accounts else "a registration"
     result = f"The hold {released} no longer prevents an erasure.\n"
     return Summary(f"Release a legal hold on {whose}", f"holds: {', '.join(before)}\n", result)
 
@@ -275,9 +270,7 @@ def erasure_commands(store: LedgerStore, person: Person, now_ns: int) -> list[ra
         )
     accounts = [account for account in person.accounts if not store.personal.is_erased(account)]
     if not (accounts or person.attempts or person.refused_msisdn):
-        raise InvalidRequestError(
-            f"person: the personal data of account {listed_accounts(person.accounts)} is already erased"
-        )
+        raise InvalidRequestError(f"person: the personal data of account {_listed(person.accounts)} is already erased")
     if holds := hold_references_of(store, hold_keys(store, person)):
         raise InvalidRequestError(f"person: the data is under legal hold ({', '.join(holds)}); release that first")
     _check_erasable(store, person, now_ns)
@@ -307,7 +300,7 @@ def _check_erasable(store: LedgerStore, person: Person, now_ns: int) -> None:
             raise InvalidRequestError("person: a registration is still pending; it must be cancelled or expire first")
     if not person.accounts:
         return
-    years = settings_of(store, person.currency).retention_years
+    years = _settings_of(store, person.currency).retention_years
     if years is None:
         raise InvalidRequestError(
             f"person: no account can be erased until the `customers` document of {person.currency} sets retention_years"
@@ -372,11 +365,11 @@ def _summarise_erasure(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summa
     for account in accounts:
         currency = BY_NUMBER[store.columns.item(account, Column.LEDGER)]
         ended = currency.clock.date_of(_end_ns(store, account))
-        years = settings_of(store, currency.letters).retention_years
+        years = _settings_of(store, currency.letters).retention_years
         lines.append(f"{account_text(store, account)}: closed by {ended}, retention_years = {years}\n")
     if attempts := len(proposed.commands) - len(accounts):
         lines.append(f"registrations that opened no account: {attempts}\n")
-    whose = f"account {listed_accounts(accounts)}" if accounts else "a registration that opened no account"
+    whose = f"account {_listed(accounts)}" if accounts else "a registration that opened no account"
     result = "The name, the ID number and the date of birth are erased. This cannot be undone.\n"
     return Summary(f"Erase the personal data of {whose}", "".join(lines), result)
 

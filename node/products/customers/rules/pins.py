@@ -15,6 +15,7 @@ from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
 from node.ledger.columns import AccountFlag, AccountKind, Column
+from node.ledger.features import HOUR_NS
 from node.ledger.statuses import PaymentStatus
 from node.ledger.tiers import NS
 from node.payments import pin as pin_rules
@@ -25,11 +26,6 @@ from node.service.limits import ID_TRIES_MAX, PERMIT_S
 from node.service.payments.order import OK
 from node.service.rpc.codec import CustomerStatus
 from node.service.settings.key_ring import KeyRing, keyed_hash
-
-# Issues and verifies permits: short-lived tokens that allow an authenticated phone to set one PIN.
-#
-# A permit is signed with the PIN key, so any leader accepts it. It is bound to its basis (the old PIN, a registration
-# or a reset), and becomes invalid when that basis changes.
 
 _TAG_BYTES, _SIGNATURE_BYTES = 6, 10  # Short, because a USSD session carries them. They can only be guessed online.
 _GRANT = struct.Struct(f"<Bq{_TAG_BYTES}s")
@@ -43,7 +39,11 @@ class Purpose(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Permit:
-    """A verified permit to set one PIN."""
+    """A verified permit to set one PIN.
+
+    A permit is signed with the PIN key, so any leader accepts it. It is bound to its basis (the old PIN, a registration
+    or a reset), and becomes invalid when that basis changes.
+    """
 
     purpose: Purpose
     issue_time_ns: int
@@ -141,16 +141,13 @@ def wrong_id_number(customer: Customer, id_number: str, wrong_before: int) -> An
     return Answer(CustomerStatus.ID_NUMBER_WRONG if left else CustomerStatus.ID_TRIES_USED_UP, tries_left=left)
 
 
-# Resets a forgotten or locked PIN by phone.
-#
-# Entering the ID number starts a waiting period, and entering it again afterwards grants a permit to set a PIN. An ID
-# number is a weak secret that is often stolen with the phone. The real protection is the waiting period, in which the
-# owner can cancel the reset or block the account.
-
-_HOUR_NS = 3_600 * NS
-
-
 def check_id_for_reset(states: CustomerStates, phone: Phone, id_number: str) -> CustomerDecision:
+    """Take a step towards resetting a forgotten or locked PIN by phone.
+
+    Entering the ID number starts a waiting period, and entering it again afterwards grants a permit to set a PIN. An ID
+    number is a weak secret that is often stolen with the phone. The real protection is the waiting period, in which the
+    owner can cancel the reset or block the account.
+    """
     customer, account = _who_may_reset(states, phone), phone.account
     if customer is None:
         return refused(CustomerStatus.RESET_NEEDS_CUSTOMER_CARE)
@@ -159,32 +156,24 @@ def check_id_for_reset(states: CustomerStates, phone: Phone, id_number: str) -> 
         return refused(CustomerStatus.ID_TRIES_USED_UP)
     if wrong := wrong_id_number(customer, id_number, reset.wrong_tries):
         return CustomerDecision(wrong, [PIN_RESET.command(account, replace(reset, wrong_tries=reset.wrong_tries + 1))])
-    answer = _to_right_number(states, phone, reset)
-    ready_time_ns = reset.ready_time_ns or answer.reset_ready_time_ns
-    return CustomerDecision(
-        answer, [PIN_RESET.command(account, replace(reset, wrong_tries=0, ready_time_ns=ready_time_ns))]
-    )
-
-
-def _to_right_number(states: CustomerStates, phone: Phone, reset: PinReset) -> Answer:
-    now_ns = states.view.time_ns()
-    if not reset.ready_time_ns:
-        ready_ns = now_ns + states.settings(phone.currency).pin_reset_wait_h * _HOUR_NS
-        notice = Notice(feed_pb2.ACCOUNT_CHANGE_PIN_RESET_ASKED, phone.currency, phone.msisdn, phone.account, ready_ns)
-        return Answer(CustomerStatus.RESET_WAITS, reset_ready_time_ns=ready_ns, notice=notice)
-    if now_ns < reset.ready_time_ns:
-        return Answer(CustomerStatus.RESET_WAITS, reset_ready_time_ns=reset.ready_time_ns)
-    return Answer(OK, grant=grant_of(states.view.pin_key, Purpose.RESET, _reset_basis(reset), now_ns))
+    now_ns, ready_ns = states.view.time_ns(), reset.ready_time_ns
+    if not ready_ns:
+        ready_ns = now_ns + states.settings(phone.currency).pin_reset_wait_h * HOUR_NS
+        notice = Notice(feed_pb2.ACCOUNT_CHANGE_PIN_RESET_ASKED, phone.currency, phone.msisdn, account, ready_ns)
+        answer = Answer(CustomerStatus.RESET_WAITS, reset_ready_time_ns=ready_ns, notice=notice)
+    elif now_ns < ready_ns:
+        answer = Answer(CustomerStatus.RESET_WAITS, reset_ready_time_ns=ready_ns)
+    else:
+        answer = Answer(OK, grant=grant_of(states.view.pin_key, Purpose.RESET, _reset_basis(reset), now_ns))
+    return CustomerDecision(answer, [PIN_RESET.command(account, replace(reset, wrong_tries=0, ready_time_ns=ready_ns))])
 
 
 def cancel_reset(states: CustomerStates, phone: Phone) -> CustomerDecision:
     reset = states.reset(phone.account)
     if reset is None or not reset.ready_time_ns:
         return refused(CustomerStatus.NOTHING_TO_CANCEL)
-    cancelled = replace(reset, ready_time_ns=0, cancel_time_ns=states.view.time_ns())
-    return CustomerDecision(
-        with_notice(phone, feed_pb2.ACCOUNT_CHANGE_PIN_RESET_CANCELLED), [PIN_RESET.command(phone.account, cancelled)]
-    )
+    cancelled = PIN_RESET.command(phone.account, replace(reset, ready_time_ns=0, cancel_time_ns=states.view.time_ns()))
+    return CustomerDecision(with_notice(phone, feed_pb2.ACCOUNT_CHANGE_PIN_RESET_CANCELLED), [cancelled])
 
 
 def finish_reset(states: CustomerStates, phone: Phone, permit: Permit, pin: str) -> CustomerDecision:

@@ -1,8 +1,13 @@
 """Registers a customer, through an agent or by self-registration, and opens the account with its first PIN.
 
-Customers cannot register under the name of the operator or of a business.
+Customers cannot register under the name of the operator or of a business. Account names appear in the operator's own
+SMS messages, so such a name would make a fraudster look official.
 
-This opens no account. rules/registration.py does that, once the phone's user has proved to be the registered person.
+A registration opens no account until the phone's user has proved to be the registered person.
+
+The phone's user must enter the ID number, which the holder of a mistyped phone number would not know. A PIN verifier is
+bound to the account number, so two log entries are needed: one opens the account, and the next sets the PIN. The
+registration stays pending between them, and a retry or the next session completes it.
 """
 
 from __future__ import annotations
@@ -12,7 +17,7 @@ import threading
 from collections.abc import Callable, Container, Iterable
 from itertools import combinations
 
-from kibubu.customers.v1 import customers_pb2
+from kibubu.customers.v1.customers_pb2 import RegisterRequest
 from kibubu.feed.v1 import feed_pb2
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
@@ -44,16 +49,13 @@ from node.service.payments.order import OK
 from node.service.rpc.codec import CustomerStatus
 from node.storage.books.ledger_store import LedgerStore
 
-# Prevents customers from registering under the name of the operator or of a business.
-#
-# Account names appear in the operator's own SMS messages, so such a name would make a fraudster look official.
-
 NAMES_RELOAD_S = 3_600  # a business that was renamed is found within this time
 # Up to this many new accounts are read one by one; beyond that, reloading all businesses is cheaper.
 NEW_ACCOUNTS_MAX = 10_000
 SHOWN_CHARACTERS_MAX = 24  # screens and SMS cut longer names
 _LEGAL_FORMS = frozenset({"ltd", "limited", "plc", "inc", "co", "sa", "sarl", "lda"})
 _SHORT_BRAND_LETTERS_MAX = 5
+_LANGUAGE = re.compile(r"(?:[a-z]{2,3})?")
 
 
 def is_reserved_name(name: str, reserved_names: Iterable[str]) -> bool:
@@ -122,19 +124,11 @@ class BusinessNames:
         return names
 
 
-_LANGUAGE = re.compile(r"(?:[a-z]{2,3})?")
-
-
 class RegistrationRequest:
     """Decides one registration request against the current ledger. Create a new instance after every `await`."""
 
     def __init__(
-        self,
-        states: CustomerStates,
-        request: customers_pb2.RegisterRequest,
-        agent: int = 0,
-        *,
-        businesses: Container[str] = (),
+        self, states: CustomerStates, request: RegisterRequest, agent: int = 0, *, businesses: Container[str] = ()
     ) -> None:
         """Prepare a registration request.
 
@@ -158,7 +152,7 @@ class RegistrationRequest:
             return CustomerDecision(answer)
         tallies = [(key, self._counted(key), day_max) for key, day_max in self._day_maxima().items()]
         if any(tally.count > day_max for _, tally, day_max in tallies):
-            return CustomerDecision(Answer(CustomerStatus.TOO_MANY_REGISTRATIONS))
+            return refused(CustomerStatus.TOO_MANY_REGISTRATIONS)
         counted, customer = [TALLY.command(key, tally) for key, tally, _ in tallies], self._customer(registration_id)
         if self._states.id_is_used(self._phone.currency, customer):
             # This counts towards the daily limit. Otherwise anyone could test which ID numbers belong to customers.
@@ -176,7 +170,7 @@ class RegistrationRequest:
 
     def _of_number(self) -> int:
         phone = self._phone
-        if self._is_judged(self._request.msisdn) and country_of(phone.msisdn) != region_of(phone.currency):
+        if self._is_checked(self._request.msisdn) and country_of(phone.msisdn) != region_of(phone.currency):
             return CustomerStatus.NUMBER_MALFORMED
         # The menu validates its fields again when the last step is retried, and the account exists by then.
         if not phone.account or (self._request.validate_only and not self._agent):
@@ -187,26 +181,25 @@ class RegistrationRequest:
 
     def _of_person(self) -> int:
         request, shown = self._request, self._request.identity
-        if self._is_judged(request.name) and not read_name(request.name):
+        if self._is_checked(request.name) and not read_name(request.name):
             return CustomerStatus.NAME_MALFORMED
-        if is_reserved_name(request.name, self._settings.reserved_names) or contains_business(
-            request.name, self._businesses
-        ):
+        is_reserved = is_reserved_name(request.name, self._settings.reserved_names)
+        if is_reserved or contains_business(request.name, self._businesses):
             return CustomerStatus.NAME_NOT_ALLOWED
         if self._id_kind not in self._settings.tier_by_id:
             return CustomerStatus.ID_KIND_NOT_TAKEN
         number = read_id_number(shown.id_number)
-        if self._is_judged(shown.id_number) and not (number and self._settings.has_id_form(self._id_kind, number)):
+        if self._is_checked(shown.id_number) and not (number and self._settings.has_id_form(self._id_kind, number)):
             return CustomerStatus.ID_NUMBER_MALFORMED
         today = self._states.today(request.currency)
         born = read_birth_date(shown.birth_date, today)
-        if self._is_judged(shown.birth_date) and born is None:
+        if self._is_checked(shown.birth_date) and born is None:
             return CustomerStatus.BIRTH_DATE_MALFORMED
         if born is not None and age_years(born, today) < self._settings.age_years_min:
             return CustomerStatus.TOO_YOUNG
         return OK if _LANGUAGE.fullmatch(request.language) else PaymentStatus.LANGUAGE_MALFORMED
 
-    def _is_judged(self, field: str) -> bool:
+    def _is_checked(self, field: str) -> bool:
         return bool(field) or not self._request.validate_only
 
     def _day_maxima(self) -> dict[str, int]:
@@ -253,24 +246,15 @@ class RegistrationRequest:
         return replace(answer, notice=notice)
 
 
-# Turns a pending registration into an account with a PIN.
-#
-# The phone's user must enter the ID number, which the holder of a mistyped phone number would not know. A PIN verifier
-# is bound to the account number, so two log entries are needed: one opens the account, and the next sets the PIN. The
-# registration stays pending between them, and a retry or the next session completes it.
-
-
 def check_id_for_registration(
     states: CustomerStates, phone: Phone, waiting: Registration, id_number: str
 ) -> CustomerDecision:
     if waiting.wrong_tries >= ID_TRIES_MAX:
         return refused(CustomerStatus.ID_TRIES_USED_UP)
     if wrong := wrong_id_number(waiting.customer, id_number, waiting.wrong_tries):
-        return CustomerDecision(
-            wrong, [REGISTRATION.command(phone.key, replace(waiting, wrong_tries=waiting.wrong_tries + 1))]
-        )
-    view = states.view
-    grant = grant_of(view.pin_key, Purpose.FIRST, waiting.customer.registration_id, view.time_ns())
+        counted = replace(waiting, wrong_tries=waiting.wrong_tries + 1)
+        return CustomerDecision(wrong, [REGISTRATION.command(phone.key, counted)])
+    grant = grant_of(states.view.pin_key, Purpose.FIRST, waiting.customer.registration_id, states.view.time_ns())
     return CustomerDecision(Answer(OK, grant=grant), [REGISTRATION.command(phone.key, waiting)])
 
 
@@ -300,11 +284,8 @@ def open_account(states: CustomerStates, phone: Phone, permit: Permit) -> Custom
     )
     command = raft_pb2.Command(request_id=customer.registration_id, create_account=new)
     # Rewrite the registration unchanged, so that no concurrent request can replace or cancel it.
-    return CustomerDecision(
-        Answer(OK),
-        [states.with_claim(phone.currency, customer), REGISTRATION.command(phone.key, waiting)],
-        [command],
-    )
+    records = [states.with_claim(phone.currency, customer), REGISTRATION.command(phone.key, waiting)]
+    return CustomerDecision(Answer(OK), records, [command])
 
 
 def finish_registration(states: CustomerStates, phone: Phone, permit: Permit, pin: str) -> CustomerDecision:
@@ -315,11 +296,8 @@ def finish_registration(states: CustomerStates, phone: Phone, permit: Permit, pi
     if waiting.customer.language:
         language = raft_pb2.SetLanguage(account_number=phone.account, language=waiting.customer.language)
         commands.append(raft_pb2.Command(set_language=language))
-    return CustomerDecision(
-        with_notice(phone, feed_pb2.ACCOUNT_CHANGE_OPENED),
-        [CUSTOMER.command(phone.account, waiting.customer)],
-        commands,
-    )
+    record = CUSTOMER.command(phone.account, waiting.customer)
+    return CustomerDecision(with_notice(phone, feed_pb2.ACCOUNT_CHANGE_OPENED), [record], commands)
 
 
 def _permitted_registration(states: CustomerStates, phone: Phone, permit: Permit) -> Registration | None:

@@ -12,7 +12,8 @@ from collections.abc import Callable, Container
 from functools import partial
 from typing import Any
 
-from kibubu.customers.v1 import customers_pb2, customers_pb2_grpc
+from kibubu.customers.v1 import customers_pb2 as pb
+from kibubu.customers.v1 import customers_pb2_grpc
 from kibubu.customers.v1.customers_pb2 import CustomerResponse
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import asdict
@@ -36,7 +37,7 @@ from node.products.customers.records import (
     refused,
 )
 from node.products.customers.rules import pins, registration
-from node.products.customers.rules.pins import Permit, Purpose, grant_of, permit_in, signed_permit
+from node.products.customers.rules.pins import Purpose, grant_of, permit_in, signed_permit
 from node.products.customers.rules.registration import BusinessNames, RegistrationRequest, marked_name
 from node.service.accounts import status
 from node.service.accounts.customer_records import CUSTOMER, Answer, Customer, Identity
@@ -55,6 +56,12 @@ from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 from node.service.settings.key_ring import keyed_hash
 
+_FINISH = {
+    Purpose.CHANGE: pins.change_pin,
+    Purpose.FIRST: registration.finish_registration,
+    Purpose.RESET: pins.finish_reset,
+}
+
 
 class BackOffice:
     """The staff's registration calls. Each method raises InvalidRequestError for an invalid request."""
@@ -63,14 +70,14 @@ class BackOffice:
         self._states, self._store, self._proposals = states, states.store, proposals
         self._approval_rules = MakerCheckerRules(states.store)
 
-    def registration(self, request: customers_pb2.GetRegistrationRequest) -> customers_pb2.GetRegistrationResponse:
+    def registration(self, request: pb.GetRegistrationRequest) -> pb.GetRegistrationResponse:
         states, account = self._states, request.account_number
         if bool(account) == bool(request.msisdn):
             raise InvalidRequestError("account_number: give either account_number or msisdn, but not both")
         phone = self._phone_of(account) if account else states.phone(request.currency, request.msisdn)
         waiting = states.registration(phone)
         customer = waiting.customer if waiting is not None else states.customer(phone.account)
-        response = customers_pb2.GetRegistrationResponse(
+        response = pb.GetRegistrationResponse(
             found=customer is not None,
             registration=registration_message(customer) if customer is not None else None,
             account_number=phone.account,
@@ -81,9 +88,7 @@ class BackOffice:
             response.registration.wrong_tries = waiting.wrong_tries
         return response
 
-    def record_id(
-        self, request: customers_pb2.RecordIdRequest, registration_id: bytes, person: str
-    ) -> CustomerDecision:
+    def record_id(self, request: pb.RecordIdRequest, registration_id: bytes, person: str) -> CustomerDecision:
         states, account = self._states, request.account_number
         phone, is_closed = self._phone_of(account), states.column(account, Column.FLAGS) & AccountFlag.CLOSED
         if is_closed or states.column(account, Column.KIND) != AccountKind.CUSTOMER:
@@ -124,15 +129,16 @@ class BackOffice:
             raise InvalidRequestError("account_number: there is no such account in a known currency")
         return Phone(BY_NUMBER[ledger].letters, self._states.view.parties.handle_of(account, "msisdn"), account)
 
-    def _identity(self, shown: customers_pb2.Identity, currency: str) -> Identity:
-        kind = shown.id_kind or self._states.settings(currency).usual_id_kind
+    def _identity(self, shown: pb.Identity, currency: str) -> Identity:
+        settings = self._states.settings(currency)
+        kind = shown.id_kind or settings.usual_id_kind
         if kind not in ID_KINDS:
             raise InvalidRequestError(f"identity.id_kind: must be one of {', '.join(ID_KINDS)}")
         if not (number := read_id_number(shown.id_number)):
             raise InvalidRequestError(
                 f"identity.id_number: must be {ID_CHARACTERS_MIN} to {ID_CHARACTERS_MAX} digits, or digits and letters"
             )
-        if not (settings := self._states.settings(currency)).has_id_form(kind, number):
+        if not settings.has_id_form(kind, number):
             raise InvalidRequestError(
                 f"identity.id_number: must match {settings.id_forms[kind]}, the pattern for {kind}"
             )
@@ -143,17 +149,10 @@ class BackOffice:
         return Identity(kind, number, born.isoformat())
 
 
-def registration_message(customer: Customer) -> customers_pb2.Registration:
+def registration_message(customer: Customer) -> pb.Registration:
     fields = asdict(customer) | {"identity": asdict(customer.identity)}
     del fields["format"]
-    return customers_pb2.Registration(**fields)
-
-
-_FINISH = {
-    Purpose.CHANGE: pins.change_pin,
-    Purpose.FIRST: registration.finish_registration,
-    Purpose.RESET: pins.finish_reset,
-}
+    return pb.Registration(**fields)
 
 
 class CustomersServicer(Servicer, customers_pb2_grpc.CustomersServiceServicer):
@@ -166,12 +165,12 @@ class CustomersServicer(Servicer, customers_pb2_grpc.CustomersServiceServicer):
         self._log = DecisionLog(view, admission, guard)
         self._office = BackOffice(self._states, Proposals(view.store, admission, view.time_ns))
 
-    async def GetStanding(self, request: customers_pb2.GetStandingRequest, context: Any) -> customers_pb2.Standing:
+    async def GetStanding(self, request: pb.GetStandingRequest, context: Any) -> pb.Standing:
         await self._barrier()
         return self._states.of(request.currency, request.msisdn)
 
     @leader_only
-    async def Register(self, request: customers_pb2.RegisterRequest, context: Any) -> CustomerResponse:
+    async def Register(self, request: pb.RegisterRequest, context: Any) -> CustomerResponse:
         businesses: Container[str] = ()
         # An agent reads the name from an ID document.
         if not request.agent_msisdn and request.currency in CURRENCIES:
@@ -194,7 +193,7 @@ class CustomersServicer(Servicer, customers_pb2_grpc.CustomersServiceServicer):
         )
 
     @leader_only
-    async def CheckPin(self, request: customers_pb2.CheckPinRequest, context: Any) -> CustomerResponse:
+    async def CheckPin(self, request: pb.CheckPinRequest, context: Any) -> CustomerResponse:
         phone = await self._phone(request.currency, request.msisdn)
         fingerprint = self._log.fingerprint("CheckPin", request.request_id, phone.key)
         return self._response(await self._judge_pin(fingerprint, phone, request.pin, OF_OWN_ACCOUNT), phone)
@@ -220,7 +219,7 @@ class CustomersServicer(Servicer, customers_pb2_grpc.CustomersServiceServicer):
         return Answer(OK, grant=grant_of(ring.current, Purpose.CHANGE, verifier, outcome.timestamp_ns))
 
     @leader_only
-    async def CheckIdNumber(self, request: customers_pb2.CheckIdNumberRequest, context: Any) -> CustomerResponse:
+    async def CheckIdNumber(self, request: pb.CheckIdNumberRequest, context: Any) -> CustomerResponse:
         phone, id_number = await self._phone(request.currency, request.msisdn), read_id_number(request.id_number)
         fingerprint = self._log.fingerprint("CheckIdNumber", request.request_id, phone.key, id_number)
         first = self._log.first_answer(fingerprint)
@@ -239,20 +238,15 @@ class CustomersServicer(Servicer, customers_pb2_grpc.CustomersServiceServicer):
         return pins.check_id_for_reset(self._states, phone, id_number)
 
     @leader_only
-    async def SetPin(self, request: customers_pb2.SetPinRequest, context: Any) -> CustomerResponse:
+    async def SetPin(self, request: pb.SetPinRequest, context: Any) -> CustomerResponse:
         phone, pin = await self._phone(request.currency, request.msisdn), request.new_pin
         permit = permit_in(self._view.key_ring, request.permit, phone.key, self._view.time_ns())
-        status: int = CustomerStatus.PERMIT_NOT_VALID
-        if permit is not None:
-            status = pins.refusal_of_pin(self._states, phone, permit, pin)
+        status = pins.refusal_of_pin(self._states, phone, permit, pin) if permit else CustomerStatus.PERMIT_NOT_VALID
         if request.validate_only:
             return self._response(Answer(status))
         fingerprint = self._log.fingerprint("SetPin", request.request_id, phone.key, request.permit)
         if permit is None or status:
             return await self._once(fingerprint, lambda: refused(status))
-        return await self._set_pin(fingerprint, phone, permit, pin)
-
-    async def _set_pin(self, fingerprint: Fingerprint, phone: Phone, permit: Permit, pin: str) -> CustomerResponse:
         if permit.purpose is Purpose.FIRST and not phone.account and self._log.first_answer(fingerprint) is None:
             opening = registration.open_account(self._states, phone, permit)
             if opening.answer.status:
@@ -262,26 +256,22 @@ class CustomersServicer(Servicer, customers_pb2_grpc.CustomersServiceServicer):
         return await self._once(fingerprint, lambda: _FINISH[permit.purpose](self._states, phone, permit, pin))
 
     @leader_only
-    async def Cancel(self, request: customers_pb2.CancelRequest, context: Any) -> CustomerResponse:
+    async def Cancel(self, request: pb.CancelRequest, context: Any) -> CustomerResponse:
         phone = await self._phone(request.currency, request.msisdn)
         fingerprint = self._log.fingerprint("Cancel", request.request_id, phone.key)
         cancel = pins.cancel_reset if phone.account else registration.cancel_registration
         return await self._once(fingerprint, lambda: cancel(self._states, phone))
 
-    async def GetRegistration(
-        self, request: customers_pb2.GetRegistrationRequest, context: Any
-    ) -> customers_pb2.GetRegistrationResponse:
+    async def GetRegistration(self, request: pb.GetRegistrationRequest, context: Any) -> pb.GetRegistrationResponse:
         await self._barrier()
         return self._office.registration(request)
 
-    async def LookupIdNumber(
-        self, request: customers_pb2.LookupIdNumberRequest, context: Any
-    ) -> customers_pb2.LookupIdNumberResponse:
+    async def LookupIdNumber(self, request: pb.LookupIdNumberRequest, context: Any) -> pb.LookupIdNumberResponse:
         await self._barrier()
-        return customers_pb2.LookupIdNumberResponse(account_numbers=self._states.holders_of(request.id_number))
+        return pb.LookupIdNumberResponse(account_numbers=self._states.holders_of(request.id_number))
 
     @leader_only
-    async def RecordId(self, request: customers_pb2.RecordIdRequest, context: Any) -> CustomerResponse:
+    async def RecordId(self, request: pb.RecordIdRequest, context: Any) -> CustomerResponse:
         await self._barrier()
         person, account = person_of(context.auth_context()) or AUTHOR, str(request.account_number)
         fingerprint = self._log.fingerprint("RecordId", request.request_id, account, *_parts(request.identity))
@@ -319,5 +309,5 @@ def _try_id(fingerprint: Fingerprint, account: int, pin: str, key: bytes) -> int
     return int.from_bytes(keyed_hash(key, content, pin_rules.verifier(key, account, pin)), "big")
 
 
-def _parts(identity: customers_pb2.Identity) -> tuple[str, str, str]:
+def _parts(identity: pb.Identity) -> tuple[str, str, str]:
     return identity.id_kind, identity.id_number, identity.birth_date

@@ -33,24 +33,19 @@ from node.products.customers.servicer.customers import registration_message
 from node.service.accounts.customer_records import CUSTOMER, EXPORT, Customer
 from node.service.accounts.status import close_time_ns, is_closed
 from node.service.approvals.maker_checker import State
-from node.service.approvals.proposals import ProposalPolicy, Proposals
+from node.service.approvals.proposals import ProposalPolicy
 from node.service.operations.paging import EVER, appended
 from node.service.payments import recent_payees
 from node.service.payments.holdings import DECLARED, all_accounts, holdings_of
-from node.service.product import NodeParts
+from node.service.product import ProductServicer
 from node.service.rpc.auth import person_of
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
-from node.service.rpc.guard import Servicer, leader_only
+from node.service.rpc.guard import leader_only
 
 _STAFF = "staff"
 
 
-class PersonalDataServicer(Servicer, personal_data_pb2_grpc.PersonalDataServiceServicer):
-    def __init__(self, parts: NodeParts) -> None:
-        self._view, self._store, self._admission = parts.view, parts.view.store, parts.admission
-        self._barrier, self._guard = parts.barrier, parts.guard
-        self._proposals = Proposals(self._store, self._admission, self._view.time_ns)
-
+class PersonalDataServicer(ProductServicer, personal_data_pb2_grpc.PersonalDataServiceServicer):
     @leader_only
     async def ExportCustomer(self, request: pb.ExportCustomerRequest, context: Any) -> pb.ExportCustomerResponse:
         person, author = await self._find(request.person), person_of(context.auth_context()) or None

@@ -19,17 +19,7 @@ from node.ledger.records import asked_id
 from node.ledger.tiers import NS
 from node.products.fraud_reports.notices import notify
 from node.products.fraud_reports.rules import holds
-from node.products.fraud_reports.rules.holds import (
-    HoldPlan,
-    active_holds,
-    amount_of,
-    cancel_payment,
-    holder_of,
-    key_of,
-    loss_of,
-    payment_at,
-    payments_after,
-)
+from node.products.fraud_reports.rules.holds import amount_of, holder_of, key_of, payment_at
 from node.products.fraud_reports.rules.payouts import ReportLosses
 from node.products.rails.public import waiting_payments
 from node.protection import DAY_NS
@@ -56,6 +46,8 @@ from node.service.rpc.errors import InvalidRequestError
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 PAYMENTS_MAX = 50  # in one report, which takes the largest
+DEPTH_MAX, LATER_STEPS_MAX = 3, 50  # the steps of each depth, besides those that money was held for
+UNRECOVERED_DAYS = 90
 
 
 def made_by(store: LedgerStore, account: int) -> list[FraudReport]:
@@ -84,7 +76,7 @@ def cancel_waiting(view: LedgerView, transaction: Transaction, report: FraudRepo
     waiting = waiting_payments(view, report.account) if report.has_blocked else ()
     keys = dict.fromkeys([*report.payments, *map(key_of, waiting)])
     payments = (payment_at(view.store, key) for key in keys)
-    cancelled_minor = sum(amount_of(one) for one in payments if cancel_payment(view, transaction, one))
+    cancelled_minor = sum(amount_of(one) for one in payments if holds.cancel_payment(view, transaction, one))
     if cancelled_minor:  # Transfers need a write beside them.
         transaction.put(REPORTER, report.account, transaction.read_or_empty(REPORTER, report.account))
     return replace(report, cancelled_minor=report.cancelled_minor + cancelled_minor)
@@ -92,7 +84,7 @@ def cancel_waiting(view: LedgerView, transaction: Transaction, report: FraudRepo
 
 def open_case(view: LedgerView, transaction: Transaction, report: FraudReport, hold_ns: int) -> FraudReport:
     number = transaction.read_or_empty(REGISTER, REGISTER_KEY).last + 1
-    report = HoldPlan(view, transaction, replace(report, number=number)).place(hold_ns)
+    report = holds.HoldPlan(view, transaction, replace(report, number=number)).place(hold_ns)
     earlier = transaction.read_or_empty(REPORTER, report.account)
     transaction.put(REPORTER, report.account, OwnReports((number, *earlier.numbers)))
     notify(transaction, report, report.account, pb.REPORT_OCCASION_REPORTED)
@@ -107,7 +99,7 @@ def extend(
     before = transaction.read_or_empty(REPORT, number)
     keys, disputed_minor = (*before.payments, *map(key_of, late)), before.disputed_minor + sum(map(amount_of, late))
     report = cancel_waiting(view, transaction, replace(before, payments=keys, disputed_minor=disputed_minor))
-    report = HoldPlan(view, transaction, report).place(0 if report.is_limited else hold_ns)
+    report = holds.HoldPlan(view, transaction, report).place(0 if report.is_limited else hold_ns)
     _write(view.store, transaction, report)
     return report
 
@@ -118,10 +110,8 @@ def renewal(view: LedgerView, number: int) -> Transaction | None:
     before = transaction.read_or_empty(REPORT, number)
     if (left_ns := before.watch_end_ns - transaction.now_ns) < NS:
         return None
-    report = HoldPlan(view, transaction, before).place(left_ns)
-    if sum(one.amount_minor for one in report.holds) <= sum(
-        one.amount_minor for one in active_holds(view.store, before)
-    ):
+    report = holds.HoldPlan(view, transaction, before).place(left_ns)
+    if holds.sum_minor(report.holds) <= holds.sum_minor(holds.active_holds(view.store, before)):
         transaction.rollback(0)  # Otherwise two reports would renew each other indefinitely.
         transaction.transfers, report = b"", replace(before, watched=report.watched)
     transaction.put(REPORT, number, report)
@@ -143,17 +133,19 @@ def decide(
         before, state=request.state, analyst=analyst, comment=request.comment, decide_time_ns=transaction.now_ns,
         request_ids=(*before.request_ids, request_key), spared=(*request.spared_accounts,),
     )  # fmt: skip
-    report = HoldPlan(view, transaction, report).place(EXPIRY_DAYS * DAY_NS * upholds)
+    report = holds.HoldPlan(view, transaction, report).place(EXPIRY_DAYS * DAY_NS * upholds)
     for stored in (payment_at(view.store, key) for key in report.payments):
-        is_fraud = (
-            upholds and view.history.received(view.history.paid_out(stored)).account not in request.spared_accounts
-        )
+        is_fraud = upholds and _recipient_of(view, stored) not in request.spared_accounts
         if is_fraud or before.state == pb.REPORT_STATE_UPHELD:
             label = f'label = "{"fraud" if is_fraud else "honest"}"\nsource = "confirmed"\n'
             transaction.put_if_changed(LABEL, asked_id(stored.record), label)
     if not upholds and before.state != report.state:
         notify(transaction, report, report.account, pb.REPORT_OCCASION_REJECTED)
     _write(view.store, transaction, report)
+
+
+def _recipient_of(view: LedgerView, stored: StoredPayment) -> int:
+    return view.history.received(view.history.paid_out(stored)).account
 
 
 def request_key_of(request_id: bytes, *content: object) -> str:
@@ -175,12 +167,8 @@ def _write(store: LedgerStore, transaction: Transaction, report: FraudReport) ->
     transaction.put(REPORT, number, report)
 
 
-DEPTH_MAX, LATER_STEPS_MAX = 3, 50  # the steps of each depth, besides those that money was held for
-UNRECOVERED_DAYS = 90
-
-
 def described_report(view: LedgerView, report: FraudReport) -> pb.FraudReport:
-    held_minor = sum(one.amount_minor for one in holds.active_holds(view.store, report))
+    held_minor = holds.sum_minor(holds.active_holds(view.store, report))
     return pb.FraudReport(
         number=report.number, kind=pb.FraudKind.ValueType(report.kind), state=pb.ReportState.ValueType(report.state),
         account_number=report.account, name=view.parties.name_of(report.account), report_time_ns=report.time_ns,
@@ -194,10 +182,8 @@ def described_report(view: LedgerView, report: FraudReport) -> pb.FraudReport:
 
 def full_report(view: LedgerView, report: FraudReport) -> pb.FraudReport:
     shown, losses = described_report(view, report), ReportLosses(view.store, report)
-    shown.returnable_minor, shown.reimbursable_minor = (
-        sum(losses.returnable.values()),
-        sum(losses.reimbursable.values()),
-    )
+    shown.returnable_minor = sum(losses.returnable.values())
+    shown.reimbursable_minor = sum(losses.reimbursable.values())
     shown.spared_accounts.extend(report.spared)
     shown.lost_minor = shown.returnable_minor + shown.reimbursable_minor
     held, returned = holds.totals((one.through, one.amount_minor) for one in losses.returnable), dict(report.returned)
@@ -208,7 +194,7 @@ def full_report(view: LedgerView, report: FraudReport) -> pb.FraudReport:
             depth=depth, payment_id=asked_id(stored.record).to_bytes(16), receipt=receipt_text(view.store, stored),
             payment_kind=int(stored.record["kind"]), pay_time_ns=stored.timestamp_ns, amount_minor=amount_of(stored),
             from_account=payer, from_name=view.parties.name_of(payer), to_name=name, to_number=number,
-            to_account=view.history.received(view.history.paid_out(stored)).account,
+            to_account=_recipient_of(view, stored),
             is_exit=not holder_of(view, stored),
             is_cancelled=view.history.end(stored) in (layout.VOIDED, layout.EXPIRED), held_minor=held[key_of(stored)],
             returned_minor=returned.get(key_of(stored), 0),
@@ -226,7 +212,7 @@ def _path(view: LedgerView, report: FraudReport) -> Iterator[tuple[int, StoredPa
             yield depth, stored
             if depth < DEPTH_MAX and view.history.moved(stored) and (holder := holder_of(view, stored)) not in followed:
                 followed.add(holder)
-                later += payments_after(view, holder, stored)
+                later += holds.payments_after(view, holder, stored)
         keys, held = {*map(key_of, sorted(later, key=amount_of)[-LATER_STEPS_MAX:]), *held}, set()
 
 
@@ -250,7 +236,7 @@ def listed_reports(view: LedgerView, request: pb.ListFraudReportsRequest) -> pb.
 
 def _unrecovered(view: LedgerView) -> Iterator[int]:
     for report in reports_since(view.store, view.time_ns() - UNRECOVERED_DAYS * DAY_NS):
-        losses = (loss_of(view.store, payment_at(view.store, key)).amount_minor for key in report.payments)
+        losses = (holds.loss_of(view.store, payment_at(view.store, key)).amount_minor for key in report.payments)
         if report.state == pb.REPORT_STATE_UPHELD and any(losses):
             yield report.number
 

@@ -44,6 +44,9 @@ from node.storage.books.ledger_store import LedgerStore, StoredPayment
 REPORTER_WALK_MAX = 1_000  # transfers
 _PRINCIPALS = (TransferCode.PRINCIPAL, TransferCode.AIRTIME, TransferCode.VOUCHER)
 _HOLDERS = (AccountKind.CUSTOMER, AccountKind.TILL, AccountKind.PAYBILL)
+K = TypeVar("K")
+ACCOUNT, CODE = "fraud-holds", TransferCode.FRAUD_HOLD
+HOLDS_MAX, WATCHED_MAX = 150, 50  # of one report
 
 
 class Loss(NamedTuple):
@@ -123,23 +126,14 @@ def disputed_in(view: LedgerView, account: int, request: pb.ReportFraudRequest, 
         case "payment_id":
             return [one for one in found if asked_id(one.record).to_bytes(16) == request.payment_id]
         case "payee":
-            typed, currency = (
-                "".join(request.payee.split()),
-                letters_of(view.store.columns.item(account, Column.LEDGER)),
-            )
-            numbers = {typed, typed.upper().replace("-", ""), typed.removeprefix("+"), normalised(typed, currency)} - {
-                ""
-            }
+            typed = "".join(request.payee.split())
+            phone = normalised(typed, letters_of(view.store.columns.item(account, Column.LEDGER)))
+            numbers = {typed, typed.upper().replace("-", ""), typed.removeprefix("+"), phone} - {""}
             paid = [one for one in found if counterparty(view, account, one)[1] in numbers]
             # A phone asks for either in one field, and an outside account number can look like a receipt.
             return paid or [one for one in found if receipt_text(view.store, one) in numbers]
     of_day = (one for one in found if one.timestamp_ns > found[0].timestamp_ns - DAY_NS)
     return [one for one in of_day if counterparty(view, account, one) == counterparty(view, account, found[0])]
-
-
-K = TypeVar("K")
-ACCOUNT, CODE = "fraud-holds", TransferCode.FRAUD_HOLD
-HOLDS_MAX, WATCHED_MAX = 150, 50  # of one report
 
 
 def new_id() -> int:
@@ -154,6 +148,10 @@ def active_holds(store: LedgerStore, report: FraudReport) -> dict[ReportHold, in
         for hold, leg in found
         if leg is not None and not store.pending_end(reference_of(leg.position, leg.offset))
     }
+
+
+def sum_minor(holds: Iterable[ReportHold]) -> int:
+    return sum(one.amount_minor for one in holds)
 
 
 def totals(amounts: Iterable[tuple[K, int]]) -> Counter[K]:
@@ -211,7 +209,7 @@ class HoldPlan:
     def __init__(self, view: LedgerView, transaction: Transaction, report: FraudReport) -> None:
         self._view, self._store, self._transaction, self._report = view, view.store, transaction, report
         self._spared, self._old = {0, report.account, *report.spared}, active_holds(view.store, report)
-        self._new: dict[ReportHold, int] = {}  # like `active`
+        self._new: dict[ReportHold, int] = {}  # like `active_holds`
         self._gained = totals((account, hold.amount_minor) for hold, account in self._old.items())  # by account
         self._room: dict[str, int] = {}  # by payment: how much more its recipient can be held for
         self._from_waits = Counter[tuple[int, int]]()  # by holder and payment
@@ -252,7 +250,7 @@ class HoldPlan:
 
         A holder with money left is held for all that it owes, and owes more only if a repayment or another hold ends.
         """
-        if sum(one.amount_minor for one in self._new) >= self._report.disputed_minor:
+        if sum_minor(self._new) >= self._report.disputed_minor:
             return ()
         store, codes = self._store, [one for one in TransferCode if one is not waits.CODE]
         old = filter(None, (store.lookup_transfer(int(one.transfer, 16)) for one in self._old))
@@ -290,15 +288,11 @@ class HoldPlan:
         later = payments_after(view, holder, disputed)
         self._hold(disputed, disputed, AMOUNT_MINOR_MAX)  # An earlier cancellation may have freed more than it needed.
         for one in later:
-            if (
-                self._room_minor(disputed)
-                and id_of(one) not in self._cancelled
-                and cancel_payment(view, self._transaction, one)
-            ):
+            is_needed = self._room_minor(disputed) and id_of(one) not in self._cancelled
+            if is_needed and cancel_payment(view, self._transaction, one):
                 self._cancelled.add(id_of(one))
-                self._gained[holder] += int(
-                    one.transfers["amount_minor"][one.transfers["debit_account"] == holder].sum()
-                )
+                debits = one.transfers[one.transfers["debit_account"] == holder]
+                self._gained[holder] += int(debits["amount_minor"].sum())
                 self._hold(disputed, disputed, AMOUNT_MINOR_MAX)
         onward = [(payee, one) for one in later if (payee := holder_of(view, one)) not in self._spared]
         received = totals((payee, self._room_minor(one)) for payee, one in onward)

@@ -117,13 +117,12 @@ def _reimburse(
     store: LedgerStore, transaction: Transaction, report: FraudReport, losses: ReportLosses, amount_minor: int
 ) -> FraudReport:
     ledger, left_minor, legs = store.columns.item(report.account, Column.LEDGER), amount_minor, []
+    fund = find_system_account(store, ledger, FUND)
     for key, lost_minor in losses.reimbursable.items():
         if minor := min(left_minor, lost_minor):
             stored, left_minor = payment_at(store, key), left_minor - minor
             counted_minor = -(-minor * PaymentHistory(store).received(stored).amount_minor // amount_of(stored))
-            leg = Leg(
-                find_system_account(store, ledger, FUND), report.account, minor, TransferCode.REIMBURSEMENT, ledger
-            )
+            leg = Leg(fund, report.account, minor, TransferCode.REIMBURSEMENT, ledger)
             legs.append(replace(leg, transfer_id=losses.losses[key].claim_id, reference=counted_minor))
     transaction.transfers = pack_chain(holds.new_id(), legs)
     notify(transaction, report, report.account, pb.REPORT_OCCASION_REIMBURSED, amount_minor)

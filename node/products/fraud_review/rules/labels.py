@@ -8,16 +8,15 @@ label is reliable only once there has been time to dispute it, so the reader spe
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
 
 from kibubu.review.v1 import review_pb2
 
 from node.ledger.history import Document
 from node.payments.document_rules import parse_toml
-from node.products.fraud_review.rules.queue import ReviewQueue
+from node.products.fraud_review.rules.queue import ReviewQueue, version_text
 from node.products.fraud_review.rules.verdicts import OPINIONS
 from node.service.payments.fraud_reports import CUSTOMER_AUTHOR
-from node.storage.books.ledger_store import LedgerStore, StoredPayment
+from node.storage.books.ledger_store import LedgerStore
 
 KIND = "fraud_label"
 SOURCES = ("customer_report", "confirmed", "reversal")
@@ -66,51 +65,39 @@ class Labels:
             raise ValueError("page_token: must be the next_page_token of an earlier response")
         kind = kind or KIND
         documents = self._store.documents(kind, after, size)
-        labels = [
-            label
-            for document in documents
-            if not until_ns or document.timestamp_ns <= until_ns
-            for label in self._labels(document)
-        ]
+        in_time = (one for one in documents if not until_ns or one.timestamp_ns <= until_ns)
+        labels = [label for label in map(self._label, in_time) if label is not None]
         if len(documents) == size:
             return labels, f"{kind}:{documents[-1].key}"
         return labels, f"{OPINIONS.name}:{'0' * 32}" if kind == KIND else ""
 
-    def _labels(self, document: Document) -> Iterator[review_pb2.Label]:
+    def _label(self, document: Document) -> review_pb2.Label | None:
         number = int(document.key, 16)
         label = review_pb2.Label(
             payment_id=bytes.fromhex(document.key), author=document.author, label_time_ns=document.timestamp_ns
         )
         if document.kind == KIND:
-            stored = self._store.lookup_payment(number)
-            if stored is not None and not self._is_overruled(document, number):
-                label.is_fraud, label.source = _parse(document.body)
-                yield _of_payment(label, stored)
-            return
-        held = self._queue.held(number)
-        verdict = _DECIDED.get(self._queue.state(held)) if held is not None else None
-        if held is None or verdict is None:
-            return
+            if (stored := self._store.lookup_payment(number)) is None or self._is_overruled(document, number):
+                return None
+            label.is_fraud, label.source = _parse(document.body)
+            label.payment_time_ns, label.amount_minor = stored.timestamp_ns, int(stored.record["amount_minor"])
+            label.decision, label.score_ppm = int(stored.record["decision"]), int(stored.record["score_ppm"])
+            label.model_version = version_text(int(stored.record["model_version"]))
+            return label
+        if (held := self._queue.held(number)) is None or (state := self._queue.state(held)) not in _DECIDED:
+            return None
         described = self._queue.describe(held)
         label.payment_id = described.payment_id
         label_document = self._store.document(KIND, described.payment_id.hex())
         if label_document is not None and label_document.author != CUSTOMER_AUTHOR:
-            return
-        label.is_fraud, label.source = verdict, "verdict"
+            return None
+        label.is_fraud, label.source = _DECIDED[state], "verdict"
         label.payment_time_ns, label.amount_minor = described.held_time_ns, described.amount_minor
         label.decision, label.score_ppm = described.decision, described.score_ppm
         label.model_version = described.model_version
-        yield label
+        return label
 
     def _is_overruled(self, document: Document, number: int) -> bool:
         """Return whether an analyst's verdict overrides this label from a customer's answer on the phone."""
         held = self._queue.held(number) if document.author == CUSTOMER_AUTHOR else None
         return held is not None and self._queue.state(held) in _DECIDED
-
-
-def _of_payment(label: review_pb2.Label, stored: StoredPayment) -> review_pb2.Label:
-    record, version = stored.record, int(stored.record["model_version"])
-    label.payment_time_ns, label.amount_minor = stored.timestamp_ns, int(record["amount_minor"])
-    label.decision, label.score_ppm = int(record["decision"]), int(record["score_ppm"])
-    label.model_version = f"{version:08x}" if version else ""
-    return label

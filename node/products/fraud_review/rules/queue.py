@@ -15,17 +15,18 @@ from node.ledger.columns import AccountKind, Column
 from node.ledger.features import FEATURE_NAMES
 from node.ledger.layout import P_AMOUNT, P_CODE, P_DEBIT, P_EXPIRES_NS, P_LEDGER, P_REF
 from node.ledger.records import (
-    OFFSET_BITS,
     SCORING_DECISION_MASK,
     SCORING_PPM_MASK,
     SCORING_PPM_SHIFT,
     SCORING_REASON_SHIFT,
+    Records,
     TransferFlag,
     asked_id,
     leg_id,
     reference_of,
 )
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
+from node.ledger.tiers import NS
 from node.payments.plan import VERDICT_LEG
 from node.payments.tariffs import Tariffs
 from node.products.fraud_review.rules.verdicts import OPINIONS, REFUSE, RELEASE, analysts_needed
@@ -48,7 +49,9 @@ from node.storage.books.reservations import HeldChain
 
 _VERDICTS = {RELEASE: review_pb2.VERDICT_RELEASE, REFUSE: review_pb2.VERDICT_REFUSE}
 _PRINCIPALS = (TransferCode.PRINCIPAL, TransferCode.AIRTIME)
-_BESIDE = (TransferCode.FEE, TransferCode.EXCISE_DUTY, TransferCode.COMMISSION)
+_FEE_CODES = (TransferCode.FEE, TransferCode.EXCISE_DUTY, TransferCode.COMMISSION)
+_UNLINKED_CODES = (*_FEE_CODES, TransferCode.PROTECTION_WAIT)
+_OPERATOR_KINDS = (AccountKind.ISSUANCE, AccountKind.FEE_REVENUE, AccountKind.EXCISE_DUTY, AccountKind.AIRTIME)
 
 
 class ReviewQueue:
@@ -85,70 +88,39 @@ class ReviewQueue:
         return int(stored.record["payer_account"]), int(stored.record["payee_account"])
 
     def describe(self, stored: StoredPayment | HeldChain) -> review_pb2.HeldPayment:
-        return self._describe_chain(stored) if isinstance(stored, HeldChain) else self._describe_payment(stored)
-
-    def _describe_chain(self, chain: HeldChain) -> review_pb2.HeldPayment:
-        """Describe a held chain of raw transfers by its riskiest member.
-
-        The payer's other transfers count as the fee.
-        """
-        record, ids = chain.records[_riskiest(chain)], chain.ids
-        payer, payee = self.parties(chain)
-        scoring, amount_minor = int(record["scoring"]), int(record["amount_minor"])
-        sent_minor = sum(chain.records["amount_minor"][chain.records["debit_account"] == payer].tolist())
-        return review_pb2.HeldPayment(
-            payment_id=ids[0].to_bytes(16, "big"),
-            state=self.state(chain),
-            held_time_ns=chain.timestamp_ns,
-            expire_time_ns=chain.timestamp_ns + int(record["timeout_s"]) * 1_000_000_000,
-            payer=review_party(self._store, payer),
-            payee=review_party(self._store, payee),
-            amount_minor=amount_minor,
-            fee_minor=sent_minor - amount_minor,
-            currency=self._tariffs.currency_of(int(record["ledger"])),
-            decision=scoring & SCORING_DECISION_MASK,
-            score_ppm=scoring >> SCORING_PPM_SHIFT & SCORING_PPM_MASK,
-            model_version=f"{chain.model_version:08x}" if chain.model_version else "",
-            thresholds_version=chain.thresholds_version,
-            reasons=[_reason(scoring >> SCORING_REASON_SHIFT)] if scoring >> SCORING_REASON_SHIFT else [],
-            analyst=_analyst(self._store, ids[0], state_of(self._store, chain)),
-            opinions=self._opinions(ids[0]),
-            analysts_needed=analysts_needed(self._thresholds(), chain),
-        )
-
-    def _describe_payment(self, stored: StoredPayment) -> review_pb2.HeldPayment:
-        record = stored.record
-        payment_id = id_of(stored)
-        version = int(record["model_version"])
-        reasons = (int(record[name]) for name in ("reason_1", "reason_2", "reason_3"))
-        return review_pb2.HeldPayment(
-            payment_id=asked_id(record).to_bytes(16, "big"),
+        """A chain of raw transfers is shown as its riskiest member, with the payer's other transfers as the fee."""
+        record, number, shown_id, expire_ns = _facts_of(stored)
+        payer, payee = self.parties(stored)
+        held = review_pb2.HeldPayment(
+            payment_id=shown_id.to_bytes(16, "big"),
             state=self.state(stored),
             held_time_ns=stored.timestamp_ns,
-            expire_time_ns=stored.timestamp_ns + int(stored.transfers[0]["timeout_s"]) * 1_000_000_000,
-            kind=int(record["kind"]),
-            payer=review_party(self._store, int(record["payer_account"])),
-            payee=review_party(self._store, int(record["payee_account"])),
+            expire_time_ns=expire_ns,
+            payer=review_party(self._store, payer),
+            payee=review_party(self._store, payee),
             amount_minor=int(record["amount_minor"]),
-            fee_minor=int(record["fee_minor"]),
             currency=self._tariffs.currency_of(int(record["ledger"])),
-            decision=int(record["decision"]),
-            score_ppm=int(record["score_ppm"]),
-            model_version=f"{version:08x}" if version else "",
-            reasons=[_reason(reason) for reason in reasons if reason],
-            analyst=_analyst(self._store, payment_id, state_of(self._store, stored)),
-            opinions=self._opinions(payment_id),
-            question=payments_pb2.Question.ValueType(int(record["question"])),
-            answer=int(record["answer"]),
-            thresholds_version=int(record["thresholds_version"]),
+            analyst=_analyst(self._store, number, state_of(self._store, stored)),
             analysts_needed=analysts_needed(self._thresholds(), stored),
         )
-
-    def _opinions(self, payment_id: int) -> list[review_pb2.Opinion]:
-        return [
-            review_pb2.Opinion(verdict=_VERDICTS[one.verdict], analyst=one.analyst, comment=one.comment)
-            for one in OPINIONS.read(self._store, payment_id) or ()
-        ]
+        for one in OPINIONS.read(self._store, number) or ():
+            held.opinions.add(verdict=_VERDICTS[one.verdict], analyst=one.analyst, comment=one.comment)
+        if isinstance(stored, HeldChain):
+            scoring, sent = int(record["scoring"]), stored.records[stored.records["debit_account"] == payer]
+            held.fee_minor = sum(sent["amount_minor"].tolist()) - held.amount_minor
+            held.decision = scoring & SCORING_DECISION_MASK
+            held.score_ppm = scoring >> SCORING_PPM_SHIFT & SCORING_PPM_MASK
+            held.model_version, held.thresholds_version = version_text(stored.model_version), stored.thresholds_version
+            reasons = [scoring >> SCORING_REASON_SHIFT]
+        else:
+            held.kind, held.fee_minor = int(record["kind"]), int(record["fee_minor"])
+            held.decision, held.score_ppm = int(record["decision"]), int(record["score_ppm"])
+            held.question, held.answer = payments_pb2.Question.ValueType(int(record["question"])), int(record["answer"])
+            held.model_version = version_text(int(record["model_version"]))
+            held.thresholds_version = int(record["thresholds_version"])
+            reasons = [int(record[name]) for name in ("reason_1", "reason_2", "reason_3")]
+        held.reasons.extend(_reason(one) for one in reasons if one)
+        return held
 
     def history(self, account: int) -> list[review_pb2.HistoryItem]:
         """Return an account's recent payments, newest first. A posted reservation has the post's time.
@@ -165,7 +137,7 @@ class ReviewQueue:
                 moved[int(record["pending_id_lo"]), int(record["pending_id_hi"])] = stored
             elif not flags & TransferFlag.VOID and int(record["code"]) != TransferCode.PROTECTION_WAIT:
                 end = moved.get((int(record["id_lo"]), int(record["id_hi"])), stored)
-                if int(record["code"]) not in _BESIDE:
+                if int(record["code"]) not in _FEE_CODES:
                     rows.append((stored, end))
                 elif record["group_id_lo"] or record["group_id_hi"]:
                     last_legs.setdefault(_payment_key(stored), end)
@@ -185,7 +157,7 @@ class ReviewQueue:
         profile = self._store.profile(other)
         is_reserved = end is stored and bool(int(record["flags"]) & TransferFlag.PENDING)
         # It may have been posted since the page was read, and is then neither pending nor returned.
-        ended = self._store.pending_end(stored.position << OFFSET_BITS | stored.offset) if is_reserved else 0
+        ended = self._store.pending_end(reference_of(stored.position, stored.offset)) if is_reserved else 0
         return review_pb2.HistoryItem(
             timestamp_ns=end.timestamp_ns,
             amount_minor=int(end.record["amount_minor"]),
@@ -219,18 +191,26 @@ class FraudPolicy(Policy):
 FRAUD = FraudPolicy()
 
 
-def _request_of(store: LedgerStore, stored: StoredPayment | HeldChain, thresholds: Thresholds) -> ApprovalRequest:
+def version_text(model_version: int) -> str:
+    return f"{model_version:08x}" if model_version else ""
+
+
+def _facts_of(stored: StoredPayment | HeldChain) -> tuple[Records, int, int, int]:
+    """Return the record that stands for a hold, its ID in the ledger, the ID that clients know, and its expiry."""
     if isinstance(stored, HeldChain):
-        record, number, shown_id = stored.records[_riskiest(stored)], stored.ids[0], stored.ids[0]
-        timeout_s = int(record["timeout_s"])
-    else:
-        record, number, shown_id = stored.record, id_of(stored), asked_id(stored.record)
-        timeout_s = int(stored.transfers[0]["timeout_s"])
+        record, first_id = stored.records[_riskiest(stored)], stored.ids[0]
+        return record, first_id, first_id, stored.timestamp_ns + int(record["timeout_s"]) * NS
+    expire_ns = stored.timestamp_ns + int(stored.transfers[0]["timeout_s"]) * NS
+    return stored.record, id_of(stored), asked_id(stored.record), expire_ns
+
+
+def _request_of(store: LedgerStore, stored: StoredPayment | HeldChain, thresholds: Thresholds) -> ApprovalRequest:
+    record, number, shown_id, expire_ns = _facts_of(stored)
     state, opinions = state_of(store, stored), OPINIONS.read(store, number) or []
     money = payment_text(store, int(record["ledger"]), int(record["amount_minor"]), *ReviewQueue.parties(stored))
     return ApprovalRequest(
         request_id=ID_KEY(shown_id), summary=f"Release {money}", maker="", create_time_ns=stored.timestamp_ns,
-        expire_time_ns=stored.timestamp_ns + timeout_s * 10**9, state=state,
+        expire_time_ns=expire_ns, state=state,
         approvers=tuple(one.analyst for one in opinions if one.verdict == RELEASE),
         approvers_needed=analysts_needed(thresholds, stored), checker=_analyst(store, number, state),
         decision=store.lookup_transfer(leg_id(number, VERDICT_LEG)),
@@ -250,10 +230,7 @@ def _held_at(store: LedgerStore, reference: int) -> StoredPayment | HeldChain | 
     """Return the held payment or chain that starts at this transfer, or None if analysts cannot decide it."""
     if (chain := store.held_chain(reference)) is not None:
         return chain if reference == chain.first_reference else None
-    leg = store.transfer_at(reference).record
-    held = reserved_payment(
-        store, int(leg["group_id_hi"]) << 64 | int(leg["group_id_lo"]), PaymentStatus.HELD_FOR_REVIEW
-    )
+    held = reserved_payment(store, payment_id_of(store.transfer_at(reference)), PaymentStatus.HELD_FOR_REVIEW)
     return None if held is None or screening.names_blocked_person(store, held) else held
 
 
@@ -287,13 +264,13 @@ def _reason(number: int) -> str:
     return FEATURE_NAMES[number - 1] if number <= len(FEATURE_NAMES) else f"feature_{number}"
 
 
-# Describes to fraud analysts the payments that customer protection makes wait.
-#
-# The list has only what a report can stop, so it leaves out remittances within the cluster. It also leaves out
-# vouchers, because all unredeemed ones would have to be read, and money at tills and paybills.
-
-
 class WaitingPayments:
+    """Describes to fraud analysts the payments that customer protection makes wait.
+
+    The list has only what a report can stop, so it leaves out remittances within the cluster. It also leaves out
+    vouchers, because all unredeemed ones would have to be read, and money at tills and paybills.
+    """
+
     def __init__(self, view: LedgerView, queue: ReviewQueue) -> None:
         self._view, self._store, self._queue = view, view.store, queue
 
@@ -347,16 +324,11 @@ def _can_be_stopped(stored: StoredPayment) -> bool:
     return int(stored.record["kind"]) != PaymentKind.REMITTANCE or waits.waits_with_payer(stored)
 
 
-# Builds the graph of who paid whom around a held payment: its two parties and their recent counterparties.
-#
-# It lets an analyst see, for example, that a payee collects from strangers, or that both parties use the same shop.
-
-_NOT_PEOPLES = (TransferCode.FEE, TransferCode.EXCISE_DUTY, TransferCode.COMMISSION, TransferCode.PROTECTION_WAIT)
-_THE_OPERATORS = (AccountKind.ISSUANCE, AccountKind.FEE_REVENUE, AccountKind.EXCISE_DUTY, AccountKind.AIRTIME)
-
-
 def links_around(store: LedgerStore, payer: int, payee: int) -> list[review_pb2.Link]:
-    """Return the total paid between each pair of accounts in each direction, largest first."""
+    """Return the total paid between each pair of accounts in each direction, largest first.
+
+    An analyst can see, for example, that a payee collects from strangers, or that both parties use the same shop.
+    """
     transfers = _transfers(store, (payer, payee), REVIEW_HISTORY_MAX)
     shown = {payer, payee}
     for account in (payer, payee):
@@ -384,7 +356,7 @@ def _transfers(store: LedgerStore, accounts: Iterable[int], limit: int) -> dict[
         (int(stored.record["id_hi"]), int(stored.record["id_lo"])): stored
         for account in accounts
         for stored in store.statement(account, 0, limit)
-        if int(stored.record["code"]) not in _NOT_PEOPLES
+        if int(stored.record["code"]) not in _UNLINKED_CODES
         and not int(stored.record["flags"]) & (TransferFlag.POST | TransferFlag.VOID)
     }
 
@@ -396,7 +368,7 @@ def _neighbours(store: LedgerStore, transfers: Iterable[StoredTransfer], account
         pair = int(stored.record["debit_account"]), int(stored.record["credit_account"])
         if account in pair:
             other = pair[0] if pair[1] == account else pair[1]
-            if other not in found and int(store.columns[other, Column.KIND]) not in _THE_OPERATORS:
+            if other not in found and int(store.columns[other, Column.KIND]) not in _OPERATOR_KINDS:
                 found.append(other)
     return set(found[:limit])
 

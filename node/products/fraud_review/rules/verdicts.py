@@ -63,39 +63,37 @@ class Verdicts:
 
         If the payment no longer `waits`, no opinion is stored and the ledger replies with the first verdict.
         """
-        if waits and opinion.verdict == RELEASE and self._is_for_the_counter(stored):
+        releases = opinion.verdict == RELEASE
+        if waits:
+            if not isinstance(stored, HeldChain):
+                self._check_payment(stored, releases=releases)
+            needed = analysts_needed(self._thresholds(), stored)
+            opinions = await self._record(payment_id, opinion)
+            agreeing = [one.analyst for one in opinions if one.verdict == opinion.verdict]
+            if missing := approvers_missing(needed, agreeing):
+                return Decided(missing, None)
+        transfers = verdict_of(stored, payment_id, opinion.analyst.encode(), release=releases)
+        if releases and not isinstance(stored, HeldChain):
+            transfers = with_reservation(self._store, transfers, stored.transfers)
+        return Decided(0, await end_reservation(self._store, self._admission, transfers))
+
+    def _check_payment(self, stored: StoredPayment, *, releases: bool) -> None:
+        """Raise InvalidRequestError if the payment cannot get this verdict.
+
+        Earlier releases also held payments for cash, goods or airtime, whose customer has left since. The kind of a
+        payment request does not say whether a shop or a biller made it, so the payee's account decides.
+        """
+        record = stored.record
+        is_bill = self._store.columns[int(record["payee_account"]), Column.KIND] == AccountKind.PAYBILL
+        if releases and terms_of(int(record["kind"]), int(record["signer"])).hands_over_at_once and not is_bill:
             raise InvalidRequestError(
                 "verdict: must be refuse, because this payment was for cash, goods or airtime that the "
                 "customer did not receive while it was held"
             )
-        if waits and not isinstance(stored, HeldChain) and screening.names_blocked_person(self._store, stored):
+        if screening.names_blocked_person(self._store, stored):
             raise InvalidRequestError("payment_id: this payment cannot be decided while one of its parties is frozen")
-        releases = waits and opinion.verdict == RELEASE
-        if releases and not isinstance(stored, HeldChain) and (number := report_disputing(self._store, stored)):
+        if releases and (number := report_disputing(self._store, stored)):
             raise InvalidRequestError(f"verdict: must be refuse, unless fraud report {number} is rejected first")
-        if waits:
-            needed = analysts_needed(self._thresholds(), stored)
-            agreeing = [
-                one.analyst for one in await self._record(payment_id, opinion) if one.verdict == opinion.verdict
-            ]
-            if missing := approvers_missing(needed, agreeing):
-                return Decided(missing, None)
-        transfers = verdict_of(stored, payment_id, opinion.analyst.encode(), release=opinion.verdict == RELEASE)
-        if opinion.verdict == RELEASE and not isinstance(stored, HeldChain):
-            transfers = with_reservation(self._store, transfers, stored.transfers)
-        return Decided(0, await end_reservation(self._store, self._admission, transfers))
-
-    def _is_for_the_counter(self, stored: StoredPayment | HeldChain) -> bool:
-        """Return whether the payment was for cash, goods or airtime.
-
-        Earlier releases held such payments too, and the customer has left since. The kind of a payment request does not
-        say whether a shop or a biller made it, so the payee's account decides.
-        """
-        if isinstance(stored, HeldChain):
-            return False
-        record = stored.record
-        is_bill = self._store.columns[int(record["payee_account"]), Column.KIND] == AccountKind.PAYBILL
-        return terms_of(int(record["kind"]), int(record["signer"])).hands_over_at_once and not is_bill
 
     async def _record(self, payment_id: int, opinion: Opinion) -> list[Opinion]:
         """Store an opinion unless it is stored already, and return all opinions."""

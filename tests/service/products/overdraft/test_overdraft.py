@@ -417,7 +417,7 @@ async def test_limits_do_not_get_around_maker_checker(world, me):
 
 async def test_pages_and_rounds_reach_every_debtor(world, monkeypatch):
     monkeypatch.setattr(servicer, "ACCOUNTS_IN_PAGE_MAX", 2)
-    monkeypatch.setattr(jobs, "ACCOUNTS_IN_LOOK_MAX", 2)
+    monkeypatch.setattr(jobs, "ACCOUNTS_IN_POLL_MAX", 2)
     debtors = [await world.borrower() for _ in range(3)]
     for one in debtors:
         await world.pay(one, 20_000)
