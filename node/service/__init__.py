@@ -1,1 +1,1 @@
-"""Everything in a node that serves requests. ARCHITECTURE.md lists the layers of this package."""
+"""The mechanisms on which products and gRPC services are built. ARCHITECTURE.md lists the layers of this package."""
