@@ -16,7 +16,7 @@ from kibubu_client.currencies import currency_of
 from kibubu_client.errors import KibubuError, NotAppliedError, UnknownOutcomeError
 from kibubu_client.references import reference_key
 from kibubu_shared.admin import progress
-from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.calls import Caller, all_items
 from kibubu_shared.admin.tables.columns import PHONE
 from kibubu_shared.admin.tables.salaries import AMOUNT, Salaries
 from kibubu_shared.tables.header import Column
@@ -99,19 +99,11 @@ def repeats_of(caller: Caller, batch_id: str) -> list[bulk_pb2.Repeat]:
 
 def batch_of(caller: Caller, batch_id: str) -> bulk_pb2.Batch:
     """Return the batch with this ID. Raises KibubuError if it does not exist."""
-    answer = _get(caller, bulk_pb2.GetBatchRequest(batch_id=batch_id))
-    return answer.batch
+    return _get(caller, bulk_pb2.GetBatchRequest(batch_id=batch_id)).batch
 
 
 def all_batches(caller: Caller) -> Iterator[bulk_pb2.Batch]:
-    token = ""
-    while True:
-        request = bulk_pb2.ListBatchesRequest(page_token=token)
-        page = caller.leader(lambda c: bulk_pb2_grpc.BulkServiceStub(c).ListBatches, request)
-        yield from page.batches
-        token = page.next_page_token
-        if not token:
-            return
+    return all_items(caller, bulk_pb2.ListBatchesRequest(), "batches")
 
 
 def submitted_again(caller: Caller, batch: bulk_pb2.Batch) -> dict[int, str]:
@@ -127,15 +119,15 @@ def submitted_again(caller: Caller, batch: bulk_pb2.Batch) -> dict[int, str]:
     refused: dict[tuple[str, int, str], list[int]] = defaultdict(list)
     for one in outcomes(caller, batch) if later_ones else ():
         if is_refused(one):
-            refused[_what(one.row)].append(one.row.row)
+            refused[_duplicate_key(one.row)].append(one.row.row)
     found: dict[int, str] = {}
     for later in later_ones if refused else ():
-        again = [numbers for one in outcomes(caller, later) if (numbers := refused.get(_what(one.row)))]
+        again = [numbers for one in outcomes(caller, later) if (numbers := refused.get(_duplicate_key(one.row)))]
         found |= {numbers.pop(0): later.batch_id for numbers in again if numbers}
     return found
 
 
-def _what(row: bulk_pb2.Row) -> tuple[str, int, str]:
+def _duplicate_key(row: bulk_pb2.Row) -> tuple[str, int, str]:
     return row.payee, row.amount_minor, reference_key(row.reference)
 
 

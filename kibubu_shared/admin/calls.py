@@ -7,8 +7,7 @@ kibubu_client.errors. A read-only call never raises UnknownOutcomeError.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
-from types import TracebackType
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Self, TypeVar
 
 import grpc
@@ -56,7 +55,7 @@ class Caller:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def close(self) -> None:
@@ -155,6 +154,22 @@ def method_for(request: Any) -> Method[Any]:
 
 def ask_leader(caller: Caller, request: Any) -> Any:
     return caller.leader(method_for(request), request)
+
+
+def pages(call: Callable[[Method[Any], Any], Any], request: Any) -> Iterator[Any]:
+    """Yield every page of a request that has a page token. `call` is a caller's `leader` or `report`."""
+    while True:
+        page = call(method_for(request), request)
+        yield page
+        if not page.next_page_token:
+            return
+        request.page_token = page.next_page_token
+
+
+def all_items(caller: Caller, request: Any, field: str) -> Iterator[Any]:
+    """Yield the items in this field of every page that the leader returns."""
+    for page in pages(caller.leader, request):
+        yield from getattr(page, field)
 
 
 def _only_reads(request: Any) -> bool:

@@ -38,6 +38,7 @@ _MODULES = {
     FRAUD: "fraud.serve", EDGE: "ussd_edge", SMS: "ussd_edge.sms", REVIEW: "console", API: "api_edge",
     CONNECTORS: "connectors", SIMULATOR: "connectors.simulator",
 }  # fmt: skip
+_METRICS_OFFSETS = {FRAUD: 43, EDGE: 53, SMS: 63, REVIEW: 73, API: 83, CONNECTORS: 46, SIMULATOR: 48}
 # The free port search stays below the range that the kernel gives to outgoing connections.
 _FREE_PORT_LOW, _FREE_PORT_HIGH = 12_000, 30_000
 _FREE_PORT_TRIES_MAX, _CLAIMS_MAX = 200, 4
@@ -114,21 +115,8 @@ class Layout:
         return self._address(node_id, self._node_port(node_id, 2))
 
     def metrics_address(self, name: str) -> str:
-        if name == FRAUD:
-            return self._address(name, self.port_base + 43)
-        if name == EDGE:
-            return self._address(name, self.port_base + 53)
-        if name == SMS:
-            return self._address(name, self.port_base + 63)
-        if name == REVIEW:
-            return self._address(name, self.port_base + 73)
-        if name == API:
-            return self._address(name, self.port_base + 83)
-        if name == CONNECTORS:
-            return self._address(name, self.port_base + 46)
-        if name == SIMULATOR:
-            return self._address(name, self.port_base + 48)
-        return self._address(name, self._node_port(name, 3))
+        offset = _METRICS_OFFSETS.get(name)
+        return self._address(name, self.port_base + offset if offset else self._node_port(name, 3))
 
     @property
     def api_addresses(self) -> tuple[str, ...]:
@@ -195,21 +183,25 @@ class Layout:
     def ports(self) -> tuple[int, ...]:
         from kibubu_shared.process.settings import host_and_port  # too slow to import for `kibubu --help`
 
-        addresses = [
-            *self.api_addresses,
-            *(self.peer_address(node_id) for node_id in NODE_IDS),
-            *(self.metrics_address(name) for name in (*NODE_IDS, FRAUD, EDGE, SMS, REVIEW, API)),
-            self.fraud_address,
-            self.edge_address,
-            self.review_address,
-            self.api_edge_address,
-            self.prometheus_address,
-        ]
+        names = [*NODE_IDS, FRAUD, EDGE, SMS, REVIEW, API, PROMETHEUS]
         if self.has_simulator:
-            addresses += self.connector_address, self.simulator_address
-            addresses += self.switch_inbound_address, self.bank_inbound_address
-            addresses += map(self.metrics_address, (CONNECTORS, SIMULATOR))
-        return tuple(host_and_port(address)[1] for address in addresses)
+            names += CONNECTORS, SIMULATOR
+        return tuple(host_and_port(address)[1] for name in names for address in self.addresses(name))
+
+    def addresses(self, name: str) -> tuple[str, ...]:
+        """Return the addresses at which a service listens, its main one first."""
+        if name in NODE_IDS:
+            return self.api_address(name), self.peer_address(name), self.metrics_address(name)
+        own = {
+            FRAUD: [self.fraud_address],
+            EDGE: [self.edge_address],
+            SMS: [],
+            REVIEW: [self.review_address],
+            API: [self.api_edge_address],
+            CONNECTORS: [self.connector_address, self.switch_inbound_address, self.bank_inbound_address],
+            SIMULATOR: [self.simulator_address],
+        }
+        return (*own[name], self.metrics_address(name)) if name in own else (self.prometheus_address,)
 
     @property
     def certificates(self) -> Path:

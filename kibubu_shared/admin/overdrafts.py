@@ -45,14 +45,10 @@ class Report(NamedTuple):
 
 def report(ask: Ask, currency: str, credential: Credential | None = None, *, only_debts: bool = False) -> Report:
     """Return the customers who have opted in or owe money, overdue debts first. Raises a KibubuError."""
-    request, found = pb.ListOverdraftsRequest(credential=credential, currency=currency, only_debts=only_debts), []
-    while True:
-        page = _accepted(ask(request))
-        found += page.overdrafts
-        request.after_account_number = page.next_after_account_number
-        if not page.next_after_account_number:
-            found.sort(key=lambda one: (not one.is_overdue, -one.owed_minor))
-            return Report(found, page.lender_name, page.lender_available_minor, page.limit_max_minor)
+    pages = _pages(ask, pb.ListOverdraftsRequest(credential=credential, currency=currency, only_debts=only_debts))
+    found = [one for page in pages for one in page.overdrafts]
+    found.sort(key=lambda one: (not one.is_overdue, -one.owed_minor))
+    return Report(found, pages[-1].lender_name, pages[-1].lender_available_minor, pages[-1].limit_max_minor)
 
 
 class Arrears(NamedTuple):
@@ -76,16 +72,19 @@ class LoanBook(NamedTuple):
 
 def loan_book(ask: Ask, currency: str, first: date, last: date, credential: Credential | None = None) -> LoanBook:
     """Return how the debts changed from the start of one local day to the end of another. Raises a KibubuError."""
-    clock, lines = clock_of(currency), []
+    clock = clock_of(currency)
     request = pb.GetLoanBookRequest(
         credential=credential, currency=currency, from_time_ns=clock.start_ns(first), to_time_ns=clock.end_ns(last)
     )
-    while True:
-        page = _accepted(ask(request))
-        lines += page.lines
-        request.after_account_number = page.next_after_account_number
-        if not page.next_after_account_number:
-            return LoanBook(lines)
+    return LoanBook([line for page in _pages(ask, request) for line in page.lines])
+
+
+def _pages(ask: Ask, request: pb.ListOverdraftsRequest | pb.GetLoanBookRequest) -> list[Any]:
+    pages = [_accepted(ask(request))]
+    while after := pages[-1].next_after_account_number:
+        request.after_account_number = after
+        pages.append(_accepted(ask(request)))
+    return pages
 
 
 def check_limits(

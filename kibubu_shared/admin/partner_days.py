@@ -4,42 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import date
-from typing import Any
 
 from kibubu.rails.v1 import rails_pb2 as pb
-from kibubu.rails.v1.reconciliation_pb2 import (
-    ListPartnerEntriesRequest,
-    ListPartnerEntriesResponse,
-    PartnerEntry,
-    Period,
-)
+from kibubu.rails.v1 import reconciliation_pb2
+from kibubu.rails.v1.reconciliation_pb2 import PartnerEntry, Period
 
-from kibubu_shared.admin.calls import Caller, ask_leader, method_for
+from kibubu_shared.admin.calls import Caller, all_items, pages
 
 
-def all_pages(caller: Caller, request: Any, field: str = "payments") -> Iterator[Any]:
-    """Yield the items of every page of a request that has a page token."""
-    while True:
-        page = ask_leader(caller, request)
-        yield from getattr(page, field)
-        if not page.next_page_token:
-            return
-        request.page_token = page.next_page_token
-
-
-def entry_pages(caller: Caller, period: Period) -> Iterator[ListPartnerEntriesResponse]:
+def entry_pages(caller: Caller, period: Period) -> Iterator[reconciliation_pb2.ListPartnerEntriesResponse]:
     """Yield what was booked on the partner's account, newest first."""
-    request = ListPartnerEntriesRequest(period=period)
-    while True:
-        yield (page := caller.report(method_for(request), request))
-        if not page.next_page_token:
-            return
-        request.page_token = page.next_page_token
+    return pages(caller.report, reconciliation_pb2.ListPartnerEntriesRequest(period=period))
 
 
 def entries_on(caller: Caller, partner: str, currency: str, day: date) -> list[PartnerEntry]:
-    pages = entry_pages(caller, Period(partner=partner, currency=currency, first_day=str(day), last_day=str(day)))
-    return [one for page in pages for one in page.entries][::-1]
+    period = Period(partner=partner, currency=currency, first_day=str(day), last_day=str(day))
+    return [one for page in entry_pages(caller, period) for one in page.entries][::-1]
 
 
 def entry_kind(entry: PartnerEntry) -> str:
@@ -49,11 +29,13 @@ def entry_kind(entry: PartnerEntry) -> str:
 
 
 def outgoing_on(caller: Caller, partner: str, currency: str, day: date) -> Iterator[pb.OutgoingPayment]:
-    return all_pages(caller, pb.GetPartnerReportRequest(partner=partner, currency=currency, day=day.isoformat()))
+    return all_items(caller, pb.GetPartnerReportRequest(partner=partner, currency=currency, day=str(day)), "payments")
 
 
 def incoming_on(caller: Caller, partner: str, currency: str, day: date) -> Iterator[pb.IncomingPayment]:
-    return all_pages(caller, pb.ListIncomingPaymentsRequest(partner=partner, currency=currency, day=day.isoformat()))
+    return all_items(
+        caller, pb.ListIncomingPaymentsRequest(partner=partner, currency=currency, day=str(day)), "payments"
+    )
 
 
 def outgoing_state(state: pb.State.ValueType) -> str:

@@ -6,15 +6,9 @@ from collections.abc import Iterator
 
 from kibubu.config.v1 import config_pb2
 
-from kibubu_shared.admin.calls import Caller, ask_leader
+from kibubu_shared.admin.calls import Caller, all_items
 
 
 def all_proposals(caller: Caller, *, decided: bool) -> Iterator[config_pb2.Proposal]:
     """Yield the pending proposals, and with `decided` also the last week's other ones. Raises KibubuError."""
-    request = config_pb2.ListProposalsRequest(decided=decided)
-    while True:
-        page = ask_leader(caller, request)
-        yield from page.proposals
-        if not page.next_page_token:
-            return
-        request.page_token = page.next_page_token
+    return all_items(caller, config_pb2.ListProposalsRequest(decided=decided), "proposals")

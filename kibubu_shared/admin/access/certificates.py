@@ -167,14 +167,9 @@ def _signed(
         names.append(x509.IPAddress(ipaddress.ip_address("127.0.0.1")))
         usages.append(ExtendedKeyUsageOID.SERVER_AUTH)
     now, issuer = _now(), by.certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+    begins = max(now - _CLOCK_SKEW, earliest or now - _CLOCK_SKEW)
     certificate = (
-        certificate_builder(
-            subject,
-            by.certificate.subject,
-            key,
-            max(now - _CLOCK_SKEW, earliest or now - _CLOCK_SKEW),
-            now + datetime.timedelta(days=_VALID_DAYS),
-        )
+        certificate_builder(subject, by.certificate.subject, key, begins, now + datetime.timedelta(days=_VALID_DAYS))
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(key_usage(signs_certificates=False), critical=True)
         .add_extension(x509.ExtendedKeyUsage(usages), critical=False)

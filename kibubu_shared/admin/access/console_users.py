@@ -23,6 +23,7 @@ from kibubu_shared.admin.vocabulary import CONSOLE_ROLES
 
 CARE, ANALYST, FINANCE, OPERATIONS, BUSINESS, AUDITOR, COMPLIANCE = CONSOLE_ROLES
 PEOPLE_MAX = 100_000
+ANALYSTS_MAX = 1_000
 TOKEN_BYTES = 32
 NAME_FORM = re.compile(r"[a-z0-9][a-z0-9-]{0,19}", re.ASCII)  # A name must fit into a verdict record in the ledger.
 
@@ -123,15 +124,11 @@ def _write(path: Path, people: dict[str, ConsoleUser]) -> None:
     write_atomically(path, msgspec.json.format(msgspec.json.encode(people)), 0o600)
 
 
-# Manages analysts who log in with a token alone, as in release 0.1.0, and can see only held payments.
-#
-# A file maps each name to the SHA-256 of the token. The certificates are stored beside it, as in console_users.py.
-
-ANALYSTS_MAX = 1_000
-
-
 def read_analysts(path: Path) -> dict[str, str]:
-    """Return each analyst's token hash by name; empty if the file does not exist. Raises ConsoleUserError."""
+    """Return each analyst's token hash by name; empty if the file does not exist. Raises ConsoleUserError.
+
+    These analysts log in with a token alone, as in release 0.1.0, and can see only held payments.
+    """
     try:
         table = json.loads(path.read_text(encoding="utf-8"))
     except FileNotFoundError:

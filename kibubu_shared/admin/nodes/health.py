@@ -41,29 +41,20 @@ def is_serving(caller: Caller, address: str, callee: Callee = COMMAND_TO_NODE) -
     return bool(answer.status == health_pb2.HealthCheckResponse.SERVING)
 
 
-def node_status(
-    caller: Caller, address: str, *, timeout_s: float = _PROBE_TIMEOUT_S
-) -> admin_pb2.GetStatusResponse | None:
+def node_status(caller: Caller, address: str, *, timeout_s: float = _PROBE_TIMEOUT_S) -> GetStatusResponse | None:
     """Return a node's status, or None if it does not answer."""
+    request = admin_pb2.GetStatusRequest()
     try:
-        return caller.one(
-            address,
-            lambda c: admin_pb2_grpc.AdminServiceStub(c).GetStatus,
-            admin_pb2.GetStatusRequest(),
-            timeout_s=timeout_s,
-        )
+        return caller.one(address, lambda c: admin_pb2_grpc.AdminServiceStub(c).GetStatus, request, timeout_s=timeout_s)
     except KibubuError:
         return None
 
 
 def find_leader(caller: Caller, layout: Layout) -> str:
     """Return the ID of the node that claims leadership in the highest term, or "" if none does."""
-    best: tuple[int, str] = (-1, "")
-    for node_id in layout.node_ids:
-        status = node_status(caller, layout.api_address(node_id))
-        if status is not None and status.role == "leader":
-            best = max(best, (status.term, node_id))
-    return best[1]
+    found = node_statuses(layout, caller)
+    claims = [(status.term, node_id) for node_id, status in found.items() if status and status.role == "leader"]
+    return max(claims)[1] if claims else ""
 
 
 def answers_http(url: str) -> bool:
@@ -99,9 +90,7 @@ def proves_role(address: str, role: str, tls: TlsPaths) -> bool:
 
 def checks(layout: Layout, caller: Caller, *, prometheus: bool, sms: bool = False) -> dict[str, Callable[[], bool]]:
     """Return a health check for each process, and one that passes when a leader is elected."""
-    result: dict[str, Callable[[], bool]] = {
-        FRAUD: lambda: is_serving(caller, layout.fraud_address, COMMAND_TO_SIDECAR)
-    }
+    result = {FRAUD: lambda: is_serving(caller, layout.fraud_address, COMMAND_TO_SIDECAR)}
     for node_id in layout.node_ids:
         result[node_id] = partial(is_serving, caller, layout.api_address(node_id))
     result["leader"] = lambda: bool(find_leader(caller, layout))
@@ -185,7 +174,7 @@ def node_problems(layout: Layout, caller: Caller) -> list[NodeProblem]:
         return [NodeProblem(_NOT_BEGUN, passes=False)]
     of_nodes = [_of_node(layout, node_id, status, committed) for node_id, status in found.items()]
     answered = [status for status in found.values() if status is not None]
-    return [one for one in of_nodes if one is not None] or _between(answered)
+    return [one for one in of_nodes if one is not None] or _problems_between(answered)
 
 
 def has_not_begun(found: Mapping[str, GetStatusResponse | None]) -> bool:
@@ -222,7 +211,7 @@ def _of_process(layout: Layout, node_id: str) -> NodeProblem:
     return NodeProblem(f"{node_id} is running, but does not answer yet ({layout.log_file(node_id)})")
 
 
-def _between(found: list[GetStatusResponse]) -> list[NodeProblem]:
+def _problems_between(found: list[GetStatusResponse]) -> list[NodeProblem]:
     others = len(found) - 1
     alone = [
         NodeProblem(f"{status.node_id} is connected to {status.peers_connected} of {others} other nodes")
@@ -235,7 +224,7 @@ def _between(found: list[GetStatusResponse]) -> list[NodeProblem]:
     )
 
 
-def setting_lines(found: Mapping[str, admin_pb2.GetStatusResponse | None]) -> list[str]:
+def setting_lines(found: Mapping[str, GetStatusResponse | None]) -> list[str]:
     """Return one line for each setting that differs, naming the nodes, for `kibubu status`."""
     return setting_differences({node_id: status.settings for node_id, status in found.items() if status is not None})
 

@@ -12,19 +12,7 @@ from collections.abc import Sequence
 from kibubu_shared.admin import progress
 from kibubu_shared.admin.calls import DEADLINE_S, Caller
 from kibubu_shared.admin.command_name import command_name
-from kibubu_shared.admin.layout import (
-    API,
-    CONNECTORS,
-    EDGE,
-    FRAUD,
-    NODE_IDS,
-    PROJECT_ROOT,
-    PROMETHEUS,
-    REVIEW,
-    SIMULATOR,
-    SMS,
-    Layout,
-)
+from kibubu_shared.admin.layout import PROJECT_ROOT, PROMETHEUS, Layout
 from kibubu_shared.admin.nodes import processes
 from kibubu_shared.admin.nodes.health import find_leader, listens, node_status, wait_for_healthy_nodes
 from kibubu_shared.admin.progress import Say
@@ -40,7 +28,7 @@ def start_service(layout: Layout, name: str) -> bool:
     pid_file = layout.pid_file(name)
     if processes.find_process(pid_file) is not None:
         return False
-    for address in addresses(layout, name):
+    for address in layout.addresses(name):
         if listens(address):
             raise ClusterError(
                 f"{name}: another process listens on {address}; stop it, or choose other ports with KIBUBU_PORT_BASE"
@@ -59,25 +47,7 @@ def start_service(layout: Layout, name: str) -> bool:
         raise ClusterError(str(error)) from error
 
 
-def addresses(layout: Layout, name: str) -> tuple[str, ...]:
-    if name in NODE_IDS:
-        return (layout.api_address(name), layout.peer_address(name), layout.metrics_address(name))
-    if name == FRAUD:
-        return (layout.fraud_address, layout.metrics_address(FRAUD))
-    if name == EDGE:
-        return (layout.edge_address, layout.metrics_address(EDGE))
-    if name == SMS:
-        return (layout.metrics_address(SMS),)
-    if name == REVIEW:
-        return (layout.review_address, layout.metrics_address(REVIEW))
-    if name == API:
-        return (layout.api_edge_address, layout.metrics_address(API))
-    if name == CONNECTORS:
-        inbound = layout.switch_inbound_address, layout.bank_inbound_address
-        return (layout.connector_address, layout.metrics_address(CONNECTORS), *inbound)
-    if name == SIMULATOR:
-        return (layout.simulator_address, layout.metrics_address(SIMULATOR))
-    return (layout.prometheus_address,)
+addresses = Layout.addresses
 
 
 def process_environment() -> dict[str, str]:
@@ -101,11 +71,6 @@ def _prometheus_command(layout: Layout) -> list[str]:
     ]
 
 
-# Restarts the nodes one at a time while payments continue.
-#
-# Followers restart first. The leader restarts last, after transferring leadership. All nodes must be healthy before the
-# next one restarts.
-
 CAUGHT_UP_TIMEOUT_S = 180.0
 COMMAND_TIMEOUT_S = 600.0
 _STDERR = 2
@@ -113,6 +78,8 @@ _STDERR = 2
 
 def rolling_restart(layout: Layout, caller: Caller, nodes: Sequence[str], say: Say, command: str = "") -> None:
     """Restart these nodes in turn. `command` is an optional shell command that restarts {node} on {host}.
+
+    Followers restart first. The leader restarts last, after transferring leadership.
 
     Raises ClusterError if any node is unhealthy before or after a restart. The remaining nodes are then left alone.
     """
@@ -122,7 +89,7 @@ def rolling_restart(layout: Layout, caller: Caller, nodes: Sequence[str], say: S
             "--with: must be a command that restarts {node} on {host}, such as 'ssh {host} systemctl "
             "restart kibubu-node'"
         )
-    _wait_all_well(layout, caller, "nothing was restarted", say)
+    _require_healthy(layout, caller, "nothing was restarted", say)
     leader = find_leader(caller, layout)
     for node_id in progress.counted("nodes restarted", sorted(nodes, key=lambda node: node == leader), len(nodes)):
         led, began_s = node_id == find_leader(caller, layout), time.monotonic()
@@ -136,7 +103,7 @@ def rolling_restart(layout: Layout, caller: Caller, nodes: Sequence[str], say: S
         except KeyboardInterrupt:
             say(f"{node_id} was being restarted, and may be down: `{line or f'{command_name()} start {node_id}'}`")
             raise
-        _wait_all_well(layout, caller, f"{node_id} was restarted, but the remaining nodes were not", say)
+        _require_healthy(layout, caller, f"{node_id} was restarted, but the remaining nodes were not", say)
         if line and not _started_since(caller, addresses[node_id], began_s):
             raise ClusterError(f"`{line}` ended before {node_id} was restarted (no other node was touched after it)")
         took_s = time.monotonic() - began_s
@@ -166,7 +133,7 @@ def _started_since(caller: Caller, address: str, began_s: float) -> bool:
     return status is not None and status.uptime_ms / 1_000 <= time.monotonic() - began_s
 
 
-def _wait_all_well(layout: Layout, caller: Caller, so_far: str, say: Say) -> None:
+def _require_healthy(layout: Layout, caller: Caller, so_far: str, say: Say) -> None:
     left = wait_for_healthy_nodes(layout, caller, CAUGHT_UP_TIMEOUT_S, say)
     if left:
         raise ClusterError(f"{'; '.join(map(str, left))} ({so_far})")

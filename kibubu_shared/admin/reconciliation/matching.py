@@ -17,8 +17,8 @@ from kibubu.rails.v1 import reconciliation_pb2 as pb
 
 from kibubu_client.country_clock import clock_of
 from kibubu_client.errors import InvalidRequestError
-from kibubu_shared.admin.calls import Caller, ask_leader
-from kibubu_shared.admin.partner_days import all_pages, entry_pages, outgoing_on
+from kibubu_shared.admin.calls import Caller, all_items, ask_leader
+from kibubu_shared.admin.partner_days import entry_pages, outgoing_on
 from kibubu_shared.admin.reconciliation.statement import OUR_ID, Line
 
 MISMATCHES_IN_CALL_MAX = 200
@@ -66,7 +66,7 @@ def source_of(name: str, data: bytes) -> str:
 def differences(caller: Caller, currency: str, partner: str = "", closed_since_day: str = "") -> list[pb.Difference]:
     """Return the open differences, oldest first."""
     request = pb.ListDifferencesRequest(currency=currency, partner=partner, closed_since_day=closed_since_day)
-    return sorted(all_pages(caller, request, "differences"), key=lambda one: [each.day for each in one.mismatch.days])
+    return sorted(all_items(caller, request, "differences"), key=lambda one: [each.day for each in one.mismatch.days])
 
 
 def reconcile(

@@ -16,7 +16,7 @@ from kibubu.payments.v1.payments_pb2 import Payment
 from kibubu_client.country_clock import Clock
 from kibubu_client.currencies import Currency, clock_of_ledger, currency_of, currency_of_ledger
 from kibubu_shared.admin.atomic_file import atomic_path
-from kibubu_shared.admin.calls import Caller, ask_leader
+from kibubu_shared.admin.calls import Caller, ask_leader, pages
 from kibubu_shared.admin.money import plain
 from kibubu_shared.admin.vocabulary import (
     CODE_BENCH,
@@ -95,8 +95,7 @@ def accounts_numbered(caller: Caller, numbers: Collection[int]) -> dict[int, led
     """
     found = {number: ledger_pb2.Account(account_number=number) for number in numbers}
     if any(numbers):
-        request = ledger_pb2.LookupAccountsRequest(account_numbers=sorted(numbers))
-        answer = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts, request)
+        answer = ask_leader(caller, ledger_pb2.LookupAccountsRequest(account_numbers=sorted(numbers)))
         found |= {account.account_number: account for account in answer.accounts}
     return found
 
@@ -107,10 +106,8 @@ def payer_name(caller: Caller, payment: Payment) -> str:
     if not value:
         return ""
     keys = ("msisdn",) if payment.payer_msisdn else ("till", "paybill", "agent")
-    request = ledger_pb2.LookupAccountsRequest(
-        handles=[ledger_pb2.Handle(key=key, value=value, ledger=ledger) for key in keys]
-    )
-    answer = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts, request)
+    handles = [ledger_pb2.Handle(key=key, value=value, ledger=ledger) for key in keys]
+    answer = ask_leader(caller, ledger_pb2.LookupAccountsRequest(handles=handles))
     names = {account.name for account in answer.accounts if account.account_number}
     return names.pop() if len(names) == 1 else ""
 
@@ -165,22 +162,18 @@ def statement(
     caller: Caller, account: int, clock: Clock, from_ns: int = 0, to_ns: int = 0, rows_max: int | None = None
 ) -> Iterator[BookLine]:
     """Yield the account's statement lines, newest first."""
-    token, count = "", 0
+    request = ledger_pb2.GetStatementRequest(account_number=account, from_time_ns=from_ns, to_time_ns=to_ns)
+    count = 0
     while rows_max is None or count < rows_max:
-        size = PAGE_SIZE if rows_max is None else min(PAGE_SIZE, rows_max - count)
-        page = caller.report(
-            lambda c: ledger_pb2_grpc.LedgerServiceStub(c).GetStatement,
-            ledger_pb2.GetStatementRequest(
-                account_number=account, page_size=size, page_token=token, from_time_ns=from_ns, to_time_ns=to_ns
-            ),
-        )
+        request.page_size = PAGE_SIZE if rows_max is None else min(PAGE_SIZE, rows_max - count)
+        page = caller.report(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).GetStatement, request)
         others = accounts_numbered(caller, {_other(stored, account) for stored in page.transfers})
         kinds = page.payment_kinds or [0] * len(page.transfers)  # A node of release 0.1.0 returns no kinds.
         for stored, receipt, kind in zip(page.transfers, page.receipts, kinds, strict=True):
             yield _line(stored, account, others[_other(stored, account)], receipt, kind, clock)
         count += len(page.transfers)
-        token = page.next_page_token
-        if not token:
+        request.page_token = page.next_page_token
+        if not request.page_token:
             return
 
 
@@ -216,15 +209,8 @@ def _line(
 
 def balance_at(caller: Caller, account: int, time_ns: int) -> int:
     """Return the account's balance in minor units just before the given time."""
-    token = ""
-    while True:
-        answer = caller.report(
-            lambda c: ledger_pb2_grpc.LedgerServiceStub(c).GetBalanceAt,
-            ledger_pb2.GetBalanceAtRequest(account_number=account, time_ns=time_ns, page_token=token),
-        )
-        token = answer.next_page_token
-        if not token:
-            return answer.balance_minor
+    *_, last = pages(caller.report, ledger_pb2.GetBalanceAtRequest(account_number=account, time_ns=time_ns))
+    return int(last.balance_minor)
 
 
 def ends_of(caller: Caller, account: int, lines: Sequence[BookLine], from_ns: int) -> tuple[int, int]:
@@ -277,15 +263,12 @@ def sides_minor(caller: Caller, row: TrialRow, day: date | None) -> dict[str, in
 def _trial_rows(caller: Caller, request: ledger_pb2.GetTrialBalanceRequest) -> list[TrialRow]:
     """Read all pages of a trial balance and return their sums."""
     sums: dict[tuple[int, int], list[int]] = {}
-    while True:
-        page = caller.report(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).GetTrialBalance, request)
+    for page in pages(caller.report, request):
         for row in page.rows:
             have = sums.setdefault((row.ledger, row.kind), [0, 0, 0, 0])
             more = (row.debits_minor, row.credits_minor, row.span_debits_minor, row.span_credits_minor)
             sums[row.ledger, row.kind] = [a + b for a, b in zip(have, more, strict=True)]
-        if not page.next_page_token:
-            return [TrialRow(*key, *row) for key, row in sums.items()]
-        request.page_token = page.next_page_token
+    return [TrialRow(*key, *row) for key, row in sums.items()]
 
 
 PDF_LINES_MAX = 5_000

@@ -8,19 +8,19 @@ import unicodedata
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import date
-from itertools import islice
+from itertools import chain, islice
 from operator import itemgetter
 from pathlib import Path
 from tempfile import TemporaryFile
 
-from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+from kibubu.ledger.v1 import ledger_pb2
 from kibubu.ledger.v1.ledger_pb2 import LINE_STATE_CANCELLED, LINE_STATE_PAID, LINE_STATE_RESERVED, StatementLine
 
 from kibubu_client.currencies import Currency, currency_of_ledger
 from kibubu_client.errors import KibubuError
 from kibubu_client.taxes import taxes_of, taxes_text
 from kibubu_shared.admin.atomic_file import atomic_path
-from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.calls import Caller, pages
 from kibubu_shared.admin.money import plain
 from kibubu_shared.admin.reports import books
 from kibubu_shared.admin.reports.books import no_formula
@@ -78,22 +78,14 @@ class CustomerStatement:
             account_number=account.account_number, from_time_ns=from_ns, to_time_ns=to_ns,
             page_size=min(lines_max or books.PAGE_SIZE, books.PAGE_SIZE),
         )  # fmt: skip
-        page = self._page("")
+        all_pages = pages(caller.report, self._request)
+        page = next(all_pages)
         self.issuer, self.owner_number = page.issuer, page.owner_number
         self.owner_name = f"{page.owner_name} ({account.name})" if page.owner_name else account.name
         self.currency = currency_of_ledger(account.ledger)
         self.totals = Totals()
-        self.lines = self._summed(islice(_one_a_payment(self._lines_from(page)), lines_max))
-
-    def _page(self, token: str) -> ledger_pb2.GetCustomerStatementResponse:
-        self._request.page_token = token
-        return self._caller.report(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).GetCustomerStatement, self._request)
-
-    def _lines_from(self, page: ledger_pb2.GetCustomerStatementResponse) -> Iterator[StatementLine]:
-        yield from page.lines
-        while page.next_page_token:
-            page = self._page(page.next_page_token)
-            yield from page.lines
+        lines = (line for one in chain([page], all_pages) for line in one.lines)
+        self.lines = self._summed(islice(_one_per_payment(lines), lines_max))
 
     def _summed(self, lines: Iterable[StatementLine]) -> Iterator[StatementLine]:
         for line in lines:
@@ -104,7 +96,7 @@ class CustomerStatement:
             self.totals.closing_minor = books.balance_at(self._caller, account, from_ns)
 
 
-def _one_a_payment(lines: Iterable[StatementLine]) -> Iterator[StatementLine]:
+def _one_per_payment(lines: Iterable[StatementLine]) -> Iterator[StatementLine]:
     """Drop the line of a reservation that ended within the period, so that each payment appears once."""
     ended: set[int] = set()
     for line in lines:
@@ -115,8 +107,6 @@ def _one_a_payment(lines: Iterable[StatementLine]) -> Iterator[StatementLine]:
             yield line
 
 
-# Provides the text of a customer's statement, shared by the terminal and PDF forms.
-#
 # The parameter `_` translates a text. Its default, `str`, leaves the text in English.
 
 Translate = Callable[[str], str]
@@ -129,19 +119,8 @@ _NOT_PAID = {
     LINE_STATE_CANCELLED: "{amount} cancelled, nothing paid",
 }
 # The catalogues also need these texts, which are not translated where they are written.
-LABELS = (
-    OPENING,
-    CLOSING,
-    NO_PAYMENTS,
-    *TEXT_TITLES,
-    *_NOT_PAID.values(),
-    "In",
-    "Out",
-    "Fee",
-    "Fees",
-    "Commission",
-    "Balance",
-)
+_AMOUNT_TITLES = ("In", "Out", "Fee", "Fees", "Commission", "Balance")
+LABELS = (OPENING, CLOSING, NO_PAYMENTS, *TEXT_TITLES, *_NOT_PAID.values(), *_AMOUNT_TITLES)
 
 
 def printable(text: str) -> str:

@@ -24,6 +24,8 @@ from kibubu_shared.admin.reports.customer_statement import CustomerStatement
 
 FONT = "DejaVu"
 _FONTS = Path(matplotlib.get_data_path()) / "fonts" / "ttf"  # These fonts cover all of the menu's languages.
+_TITLE_STYLE = FontFace(emphasis="BOLD", fill_color=(225, 230, 238))
+_STRIPE = (245, 247, 250)
 _PDF_TITLES = ("Date and time", "Receipt", "Kind", "Other party", "Note", "In or out", "Balance")
 _PDF_WIDTHS = (29, 22, 23, 42, 26, 23, 25)
 
@@ -50,9 +52,13 @@ def add_fonts(pdf: FPDF) -> None:
     pdf.add_font(FONT, style="B", fname=_FONTS / "DejaVuSans-Bold.ttf")
 
 
-def write_pdf(path: Path, heading: Heading, lines: Sequence[BookLine]) -> None:
+def _check_length(lines: Sequence[object]) -> None:
     if len(lines) > PDF_LINES_MAX:
         raise TooLongError(f"a PDF has at most {PDF_LINES_MAX:,} lines; choose a shorter span, or --csv")
+
+
+def write_pdf(path: Path, heading: Heading, lines: Sequence[BookLine]) -> None:
+    _check_length(lines)
     text_of = heading.currency.plain
     pdf = _Page(format="A4")
     pdf.set_creator(current_operator().brand)
@@ -71,8 +77,7 @@ def write_pdf(path: Path, heading: Heading, lines: Sequence[BookLine]) -> None:
     pdf.set_font(FONT, size=7)
     with pdf.table(
         col_widths=_PDF_WIDTHS, text_align=("LEFT",) * 5 + ("RIGHT",) * 2, line_height=4.4,
-        headings_style=FontFace(emphasis="BOLD", fill_color=(225, 230, 238)),
-        cell_fill_color=(245, 247, 250), cell_fill_mode=TableCellFillMode.ROWS,
+        headings_style=_TITLE_STYLE, cell_fill_color=_STRIPE, cell_fill_mode=TableCellFillMode.ROWS,
     ) as table:  # fmt: skip
         table.row(_PDF_TITLES)
         for line in lines:
@@ -83,8 +88,6 @@ def write_pdf(path: Path, heading: Heading, lines: Sequence[BookLine]) -> None:
 
 
 _PAGE_COUNT = "{\u00a0nb}"  # fpdf replaces this everywhere, so it contains a character that is removed from names.
-_CUSTOMER_TITLES = FontFace(emphasis="BOLD", fill_color=(225, 230, 238))
-_STRIPE = (245, 247, 250)
 _TIME_MM, _AMOUNT_MM_MIN, _PADDING_MM = 17.0, 14.0, 1.0
 _SYLLABLE_LETTERS_MAX = 6
 _NEED_SHAPING = frozenset({"AL", "R", "NSM"})  # Unicode's classes for right-to-left text and marks.
@@ -134,8 +137,7 @@ def write_customer_pdf(
 ) -> None:
     """Write the statement as a PDF. Raises TooLongError if it has more than PDF_LINES_MAX lines."""
     lines = list(islice(statement.lines, PDF_LINES_MAX + 1))
-    if len(lines) > PDF_LINES_MAX:
-        raise TooLongError(f"a PDF has at most {PDF_LINES_MAX:,} lines; choose a shorter span, or --csv")
+    _check_length(lines)
     title, owner, facts = customer_statement.heading(statement, period, _)
     titles, rows = customer_statement.table(lines, statement.currency, _)
     pdf = PdfDocument(facts, _)
@@ -159,7 +161,7 @@ def write_customer_pdf(
 def _draw_summary(pdf: PdfDocument, sums: dict[str, str]) -> None:
     pdf.ln(3)
     pdf.set_font(FONT, size=8)
-    with pdf.table(text_align="RIGHT", line_height=6, headings_style=_CUSTOMER_TITLES, borders_layout="NONE") as table:
+    with pdf.table(text_align="RIGHT", line_height=6, headings_style=_TITLE_STYLE, borders_layout="NONE") as table:
         table.row(list(sums))
         table.row(list(sums.values()))
     pdf.ln(4)
@@ -171,7 +173,7 @@ def _draw_payments(pdf: PdfDocument, titles: list[str], rows: list[list[str]]) -
     pdf.set_font(FONT, size=7)
     with pdf.table(
         col_widths=widths_mm, text_align=sides,
-        v_align="TOP", line_height=3.4, padding=_PADDING_MM, borders_layout="NONE", headings_style=_CUSTOMER_TITLES,
+        v_align="TOP", line_height=3.4, padding=_PADDING_MM, borders_layout="NONE", headings_style=_TITLE_STYLE,
         cell_fill_color=_STRIPE, cell_fill_mode=TableCellFillMode.EVEN_ROWS,
     ) as table:  # fmt: skip
         for row in (titles, *rows):

@@ -27,10 +27,6 @@ from kibubu_shared.tables.limits import FILE_BYTES_MAX
 from kibubu_shared.tables.problems import TableError, quoted
 from kibubu_shared.tables.table import AS_FOUND, Line, ReadOptions, Table, read_table
 
-# Reads a tariff from a table with one line for each band of a fee, a commission or a tax.
-#
-# A value shared by many lines may be written only once.
-
 _KIND = Column("kind", "type, transaction, service, aina, huduma, opération, iri, irú, tipo", is_needed=True)
 _FROM = Column("from", "min, minimum, kuanzia, kutoka, de, daga, láti, mínimo", is_needed=True)
 _TO = Column("to", "max, maximum, up to, hadi, à, jusqu'à, zuwa, sí, até, máximo", is_needed=True)
@@ -86,24 +82,16 @@ _OF_TAX: Readers = {
     Column("tax_included"): lambda text: values.choice(text, _ANSWERS) == "yes",
     Column("tax_kinds"): lambda text: [_key(kind) for kind in re.split("[,;+]", text)],
 }
-TARIFF_COLUMNS = (
-    _KIND,
-    _FROM,
-    _TO,
-    _FEE,
-    _BUSINESS_FEE,
-    _RATE,
-    _MINIMUM,
-    _CAP,
-    _ROUND_TO,
-    *_OF_TARIFF,
-    *_OF_KIND,
-    *_OF_TAX,
-)
+_OF_BAND = (_FROM, _TO, _FEE, _BUSINESS_FEE, _RATE, _MINIMUM, _CAP)
+TARIFF_COLUMNS = (_KIND, *_OF_BAND, _ROUND_TO, *_OF_TARIFF, *_OF_KIND, *_OF_TAX)
 
 
 def tariff_content(table: Table) -> tuple[dict[str, Any], dict[str, int]]:
-    """Return the tariff document, and the line number of each kind, band and tax. Raises TableError."""
+    """Return the tariff document, and the line number of each kind, band and tax. Raises TableError.
+
+    The table has one line for each band of a fee, a commission or a tax. A value shared by many lines may be written
+    only once.
+    """
     content, by_kind = _settings(table, table.lines, _OF_TARIFF), _by_kind(table)
     places: dict[str, int] = {}
     _require(table, table.lines, (CURRENCY, _DATE) if any(map(_TAX.match, by_kind)) else (CURRENCY, _DATE, _EXCISE))

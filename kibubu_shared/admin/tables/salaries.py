@@ -101,12 +101,8 @@ def _is_total(table: Table, line: Line, *, fits: bool) -> bool:
         if any(cell.lower().rstrip(" :") in _SURELY_TOTAL for cell in line.cells):
             return True
         if fits and any(map(says_total, line.cells)):  # "Sum" is also a family name.
-            table.refuse(
-                line,
-                AMOUNT,
-                "is the sum of the lines above: if it is a total, remove its phone number; if it is a "
-                "payment, move it up",
-            )
+            advice = "if it is a total, remove its phone number; if it is a payment, move it up"
+            table.refuse(line, AMOUNT, f"is the sum of the lines above: {advice}")
         return False
     is_bare = sum(map(bool, line.cells)) == 1
     return (is_bare and fits) or any(map(says_total, line.cells))
@@ -131,10 +127,8 @@ class _Sums:
 
     def checked(self, line: Line, total_minor: int) -> str:
         """Check a totals row against the lines above it, and return a note for the submitter. Raises TableError."""
-        subject, section_minor = (
-            f"line {line.number}: the total of {money(self.currency, total_minor)}",
-            self.section_minor,
-        )
+        subject = f"line {line.number}: the total of {money(self.currency, total_minor)}"
+        section_minor = self.section_minor
         self.section_minor = 0
         if total_minor in (self.all_minor, section_minor):
             return f"{subject} is right; it is not a payment"
