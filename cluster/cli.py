@@ -1,7 +1,7 @@
 """Defines the `kibubu` command, lists its subcommands and prints its tab completion script.
 
 Help and tab completion import every module of cluster/commands. To keep them fast, those modules import their heavy
-dependencies inside the command functions.
+dependencies through cluster/commands/lazy.py, or inside the command functions.
 """
 
 from __future__ import annotations
@@ -12,61 +12,34 @@ from cluster import output
 from cluster.command_tree import HELP_OPTIONS, Root
 from kibubu_shared.process import release
 
-COMMANDS = {
-    "account": ".account:account",
-    "customer": ".compliance:customer",
-    "api": ".api:api",
-    "approvals": ".approvals:approvals",
-    "archive": ".archive:archive",
-    "audit": ".books:audit",
-    "backup": ".backups:backup",
-    "backups": ".backups:backups",
-    "balance": ".books:balance",
-    "bench": "cluster.bench.command:bench",
-    "bulk": ".bulk:bulk",
-    "certificate": ".certificate:certificate",
-    "certificates": ".certificate:certificates",
-    "chaos": "cluster.chaos.command:chaos",
-    "completion": "cluster.cli:completion",
-    "connector": ".rails:connector",
-    "console": ".console:console",
-    "doctor": ".status:doctor",
-    "document": ".documents:document",
-    "down": ".local:down",
-    "feed": ".feed:feed",
-    "fraud": ".fraud:fraud",
-    "host": ".host:host",
-    "hsm": ".keys:hsm",
-    "init": ".profile:init",
-    "job": ".job:job",
-    "kill": ".local:kill",
-    "logs": ".status:logs",
-    "overdraft": ".wallet_services:overdraft",
-    "pause": ".local:pause",
-    "pay": ".pay:pay",
-    "profile": ".profile:profile",
-    "proposal": ".approvals:proposal",
-    "rails": ".rails:rails",
-    "sanctions": ".compliance:sanctions",
-    "savings": ".wallet_services:savings",
-    "receipt": ".books:receipt",
-    "check-id": ".pay:check_id",
-    "own-limit": ".pay:own_limit",
-    "repeat-rule": ".pay:repeat_rule",
-    "restart": ".local:restart",
-    "restore": ".backups:restore",
-    "resume": ".local:resume",
-    "reversal": ".pay:reversal",
-    "simulate": "cluster.chaos.simulate_command:simulate",
-    "start": ".local:start",
-    "statement": ".books:statement",
-    "status": ".status:status",
-    "stop-payment": ".pay:stop_payment",
-    "tariff": ".documents:tariff",
-    "transfer": ".pay:transfer",
-    "trial-balance": ".books:trial_balance",
-    "up": ".local:up",
-    "verify": ".status:verify",
+# The commands of each module. A leading dot stands for cluster.commands.
+MODULES = {
+    ".account": ["account"],
+    ".api": ["api"],
+    ".approvals": ["approvals", "proposal"],
+    ".archive": ["archive"],
+    ".backups": ["backup", "backups", "restore"],
+    ".books": ["audit", "balance", "receipt", "statement", "trial-balance"],
+    ".bulk": ["bulk"],
+    ".certificate": ["certificate", "certificates"],
+    ".compliance": ["customer", "sanctions"],
+    ".console": ["console"],
+    ".documents": ["document", "tariff"],
+    ".feed": ["feed"],
+    ".fraud": ["fraud"],
+    ".host": ["host"],
+    ".job": ["job"],
+    ".keys": ["hsm"],
+    ".local": ["down", "kill", "pause", "restart", "resume", "start", "up"],
+    ".pay": ["pay", "check-id", "own-limit", "repeat-rule", "reversal", "stop-payment", "transfer"],
+    ".profile": ["init", "profile"],
+    ".rails": ["connector", "rails"],
+    ".status": ["doctor", "logs", "status", "verify"],
+    ".wallet_services": ["overdraft", "savings"],
+    "cluster.bench.command": ["bench"],
+    "cluster.chaos.command": ["chaos"],
+    "cluster.chaos.simulate_command": ["simulate"],
+    "cluster.cli": ["completion"],
 }
 SECTIONS = {
     "Set up an operator": ("init", "profile"),
@@ -101,7 +74,7 @@ def _print_version(ctx: click.Context, _param: click.Parameter, is_wanted: bool)
         ctx.exit()
 
 
-@click.group(cls=Root, places=COMMANDS, sections=SECTIONS, context_settings={"help_option_names": HELP_OPTIONS})
+@click.group(cls=Root, modules=MODULES, sections=SECTIONS, context_settings={"help_option_names": HELP_OPTIONS})
 @click.option("--version", is_flag=True, expose_value=False, callback=_print_version, help="Show the version and exit.")
 def main() -> None:
     """Run and manage Kibubu, a mobile-money platform on a replicated ledger."""

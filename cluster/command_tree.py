@@ -25,28 +25,22 @@ from kibubu_shared.admin import progress
 HELP_OPTIONS = ["-h", "--help"]
 _VARIABLES = {"home": "KIBUBU_HOME", "cluster": "KIBUBU_CLUSTER"}
 _FORMAT = "output_format"
+_Names = Mapping[str, Sequence[str]]
 
 
 class _LazyCommands(UserDict[str, Any]):
     def __getitem__(self, name: str) -> Any:
-        if isinstance(place := self.data[name], str):
-            module, _, function = place.partition(":")
-            self.data[name] = getattr(importlib.import_module(module, "cluster.commands"), function)
-            _equip(self.data[name])
+        if isinstance(module := self.data[name], str):
+            self.data[name] = getattr(importlib.import_module(module, "cluster.commands"), name.replace("-", "_"))
+            _add_common_options(self.data[name])
         return self.data[name]
 
 
 class Root(click.Group):
-    def __init__(
-        self, *arguments: Any, places: Mapping[str, str], sections: Mapping[str, Sequence[str]], **settings: Any
-    ) -> None:
-        """Create the root group.
-
-        `places` maps each command's name to its module:function; a leading dot stands for cluster.commands. `sections`
-        lists the commands under each heading of the help.
-        """
+    def __init__(self, *arguments: Any, modules: _Names, sections: _Names, **settings: Any) -> None:
+        """Create the root group from the commands' names, listed by module and by heading of the help."""
         super().__init__(*arguments, **settings)
-        self.commands = _LazyCommands(places)
+        self.commands = _LazyCommands({name: module for module, names in modules.items() for name in names})
         self.params += _common_options(self)
         self._sections = sections
 
@@ -82,7 +76,7 @@ def _names_json(words: Sequence[str]) -> bool:
     )
 
 
-def _equip(command: click.Command) -> None:
+def _add_common_options(command: click.Command) -> None:
     if any(param.name == _FORMAT for param in command.params):
         return
     command.params += _common_options(command)
@@ -90,10 +84,8 @@ def _equip(command: click.Command) -> None:
     command.short_help = command.get_short_help_str(limit=sys.maxsize)
     if isinstance(command, click.Group):
         for inner in command.commands.values():
-            _equip(inner)
-        if command.invoke_without_command and command.callback is not None:
-            command.callback = _with_bar(command.callback)
-    elif command.callback is not None:
+            _add_common_options(inner)
+    if command.callback is not None and getattr(command, "invoke_without_command", True):
         command.callback = _with_bar(command.callback)
 
 
@@ -180,11 +172,6 @@ def _variables_restored() -> Iterator[None]:
                 os.environ[name] = value
 
 
-# Draws the innermost progress bar on the terminal's last line, and erases it before anything else is printed.
-#
-# Rich's live display is not used: it would redirect standard output to the bar's stream, and would have to be imported
-# even by commands that finish before a bar is shown.
-
 BAR_DELAY_S = 1.0  # a command that ends sooner shows no bar
 _REDRAW_S = 0.1
 _CELLS, _PULSE_CELLS = 24, 4
@@ -193,6 +180,11 @@ _ERASE = "\r\x1b[K"
 
 @contextlib.contextmanager
 def progress_drawn() -> Iterator[None]:
+    """Draw the innermost progress bar on the terminal's last line, and erase it before anything else is printed.
+
+    Rich's live display is not used: it would redirect standard output to the bar's stream, and would have to be
+    imported even by commands that finish before a bar is shown.
+    """
     if not sys.stderr.isatty() or os.environ.get("TERM") == "dumb":
         yield
         return

@@ -25,7 +25,7 @@ from kibubu_shared.admin.nodes import processes
 SPARE_BYTES_MIN = 1 << 30  # Nodes refuse payments when the disk is nearly full.
 
 
-class _StaysError(Exception):
+class _CannotMoveError(Exception):
     """The cluster cannot be moved now, and was not changed. The message gives the reason."""
 
 
@@ -42,7 +42,7 @@ def migrate_home(old: Path, new: Path, say: Callable[[str], None]) -> Path:
                     return new
                 _move(old, new, locks, say)
             _finish(new, say)
-        except _StaysError as reason:
+        except _CannotMoveError as reason:
             say(f"The ledger is in {old}, where a new environment would lose it. It cannot move to {new}: {reason}.")
             return old
         except OSError as error:
@@ -68,32 +68,34 @@ def _move(old: Path, new: Path, locks: ExitStack, say: Callable[[str], None]) ->
                 raise
             _copy(old, new.resolve(), say)
     except OSError as error:
-        raise _StaysError(str(error)) from error
+        raise _CannotMoveError(str(error)) from error
 
 
 def _demand_movable(old: Path, new: Path) -> None:
     if old.is_symlink():
-        raise _StaysError(f"it is a link; set KIBUBU_HOME={shlex.quote(str(old.resolve()))}")
+        raise _CannotMoveError(f"it is a link; set KIBUBU_HOME={shlex.quote(str(old.resolve()))}")
     if old.stat().st_uid != os.geteuid():
-        raise _StaysError("it belongs to another user, whose next command moves it")
+        raise _CannotMoveError("it belongs to another user, whose next command moves it")
     if not os.access(old.parent, os.W_OK):
-        raise _StaysError("the installation is read-only")
+        raise _CannotMoveError("the installation is read-only")
     if new.exists() and any(new.iterdir()):
-        raise _StaysError("that folder contains other files")
+        raise _CannotMoveError("that folder contains other files")
     for path in (old, *old.rglob("*")):
         if path.is_dir() and os.path.ismount(path):
-            raise _StaysError(f"a disk is mounted at {path}; mount it outside the installation and set KIBUBU_HOME")
+            raise _CannotMoveError(
+                f"a disk is mounted at {path}; mount it outside the installation and set KIBUBU_HOME"
+            )
 
 
 def _demand_stopped(old: Path, locks: ExitStack) -> None:
     """Raise unless the cluster is stopped. Hold the nodes' folder locks, so that no node starts during the move."""
     if any(processes.find_process(path) for path in old.glob("**/run/*.json")):
-        raise _StaysError(f"its cluster is running; `{command_name()} down && {command_name()} up` moves it")
+        raise _CannotMoveError(f"its cluster is running; `{command_name()} down && {command_name()} up` moves it")
     for owner in old.glob("data/*/*/owner"):
         try:
             _lock(owner, locks, fcntl.LOCK_NB)
         except BlockingIOError:
-            raise _StaysError(f"a process uses {owner.parent}; stop it") from None
+            raise _CannotMoveError(f"a process uses {owner.parent}; stop it") from None
 
 
 def _copy(old: Path, new: Path, say: Callable[[str], None]) -> None:
@@ -102,7 +104,7 @@ def _copy(old: Path, new: Path, say: Callable[[str], None]) -> None:
     needed_bytes = sum(path.lstat().st_size for path in old.rglob("*")) + SPARE_BYTES_MIN
     free_bytes = shutil.disk_usage(new.parent).free
     if free_bytes < needed_bytes:
-        raise _StaysError(f"it needs {needed_bytes >> 20:,} MiB there, and {free_bytes >> 20:,} MiB are free")
+        raise _CannotMoveError(f"it needs {needed_bytes >> 20:,} MiB there, and {free_bytes >> 20:,} MiB are free")
     say(f"Copying the ledger from {old} to {new} ...")
     try:
         arriving.mkdir(mode=0o700)
@@ -111,7 +113,7 @@ def _copy(old: Path, new: Path, say: Callable[[str], None]) -> None:
             if not path.is_symlink():
                 _sync(path)
         if _contents(arriving) != _contents(old):
-            raise _StaysError("the copy differs from the original")
+            raise _CannotMoveError("the copy differs from the original")
         arriving.rename(new)
     finally:
         shutil.rmtree(arriving, ignore_errors=True)

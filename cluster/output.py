@@ -18,10 +18,13 @@ from typing import TYPE_CHECKING, Any, TextIO
 
 import click
 
+from kibubu_client.country_clock import clock_of
+
 if TYPE_CHECKING:
     from rich.console import Console, RenderableType
 
 PIPE_WIDTH = 120  # a pipe has no width of its own
+TO_MINUTE = "%Y-%m-%d %H:%M"
 
 
 class Report:
@@ -121,6 +124,19 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _TIME_ENDINGS = ("time_ns", "timestamp_ns", "until_ns", "as_of_ns")
 
 
+def escaped(text: str) -> str:
+    """Escape unprintable characters, so that untrusted text cannot control the terminal."""
+    return "".join(letter if letter.isprintable() else repr(letter)[1:-1] for letter in text)
+
+
+def utc(time_ns: int, form: str = "%Y-%m-%d %H:%M:%S") -> str:
+    return datetime.fromtimestamp(time_ns // 10**9, UTC).strftime(form)
+
+
+def local_time(time_ns: int, currency: str, form: str = "%Y-%m-%d %H:%M:%S") -> str:
+    return clock_of(currency).local(time_ns).strftime(form)
+
+
 def json_line(fields: Mapping[str, Any]) -> str:
     return json.dumps(_plain(fields))
 
@@ -148,9 +164,9 @@ def _field(message: Any, field: Any) -> Any:
     value = getattr(message, field.name)
     if field.enum_type is None:
         return value
-    return (
-        [enum_name(field.enum_type, one) for one in value] if field.is_repeated else enum_name(field.enum_type, value)
-    )
+    if field.is_repeated:
+        return [enum_name(field.enum_type, one) for one in value]
+    return enum_name(field.enum_type, value)
 
 
 def enum_name(enum: Any, number: int) -> str | None:

@@ -9,21 +9,19 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cluster import output
-from cluster.commands.api_callbacks import callback, listen
+from cluster.commands.api_callbacks import accepted, callback, listen
 from cluster.commands.api_keys import business_account, keys, validation
+from cluster.commands.lazy import calls, credentials, operations_pb2
 from cluster.commands.shared_options import AS, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.output import fields_of
-from kibubu_client.country_clock import clock_of
 from kibubu_shared.admin.layout import OPERATOR
 from kibubu_shared.admin.money import money
 
 if TYPE_CHECKING:
-    from kibubu.business.v1 import operations_pb2 as operations
     from kibubu.business.v1.accounts_pb2 import Consent
     from kibubu.business.v1.common_pb2 import Party
 
-    from kibubu_shared.admin.calls import Caller
 
 _OPERATION_ID = click.argument("operation_id", type=click.UUID)
 
@@ -43,22 +41,15 @@ def list_approvals(business: str) -> None:
     The list covers all businesses or one, newest first."""
     with caller_as(OPERATOR) as caller:
         found = list(_waiting(caller, business))
-    output.result(
-        "\n".join(map(_approval_line, found)) or "No approvals are pending.",
-        operations=[_approval_fields(one) for one in found],
-    )
+    text = "\n".join(map(_approval_line, found)) or "No approvals are pending."
+    output.result(text, operations=[_approval_fields(one) for one in found])
 
 
-def _waiting(caller: Caller, business: str = "") -> Iterator[operations.Operation]:
-    from kibubu.business.v1 import operations_pb2 as operations
-    from kibubu.business.v1.operations_pb2_grpc import OperationsServiceStub
-
-    request = operations.ListOperationsRequest(business=business, only_awaiting_approval=True)
-    while (page := caller.leader(lambda c: OperationsServiceStub(c).ListOperations, request)).operations:
+def _waiting(caller: calls.Caller, business: str = "") -> Iterator[operations_pb2.Operation]:
+    request = operations_pb2.ListOperationsRequest(business=business, only_awaiting_approval=True)
+    while (page := accepted(calls.ask_leader(caller, request))).operations:
         yield from page.operations
         request.offset += len(page.operations)
-    if page.HasField("refusal"):
-        raise click.ClickException(page.refusal.sentence)
 
 
 @approval.command()
@@ -71,9 +62,7 @@ def approve(operation_id: uuid.UUID, person: str, *, yes: bool) -> None:
     The payment then goes ahead. The approver must not be the holder of the API key that requested the payment, or the
     person who created that key's secret.
     """
-    from kibubu.business.v1 import operations_pb2 as operations
-
-    _decide(operation_id, operations.DECISION_APPROVE, person, "approved", yes=yes)
+    _decide(operation_id, operations_pb2.DECISION_APPROVE, person, "approved", yes=yes)
 
 
 @approval.command()
@@ -85,45 +74,35 @@ def reject(operation_id: uuid.UUID, person: str, *, yes: bool) -> None:
 
     The payment fails, and the business receives a callback.
     """
-    from kibubu.business.v1 import operations_pb2 as operations
-
-    _decide(operation_id, operations.DECISION_REJECT, person, "rejected", yes=yes)
+    _decide(operation_id, operations_pb2.DECISION_REJECT, person, "rejected", yes=yes)
 
 
 def _decide(
-    operation_id: uuid.UUID, decision: operations.Decision.ValueType, person: str, verb: str, *, yes: bool
+    operation_id: uuid.UUID, decision: operations_pb2.Decision.ValueType, person: str, verb: str, *, yes: bool
 ) -> None:
-    from kibubu.business.v1 import operations_pb2 as operations
-    from kibubu.business.v1.operations_pb2_grpc import OperationsServiceStub
-
-    request = operations.DecideOperationRequest(operation_id=operation_id.bytes, decision=decision)
+    request = operations_pb2.DecideOperationRequest(operation_id=operation_id.bytes, decision=decision)
     with caller_as(person) as caller:
         confirm_at_terminal(lambda: f"This will be {verb}: {_described(caller, operation_id)}.", yes=yes)
-        answer = caller.leader(lambda channel: OperationsServiceStub(channel).DecideOperation, request).answer
-    if answer.HasField("refusal"):
-        raise click.ClickException(answer.refusal.sentence)
-    output.result(
-        f"{_approval_line(answer.operation)}; {verb} by {answer.operation.checker}",
-        **_approval_fields(answer.operation),
-    )
+        decided = accepted(calls.ask_leader(caller, request).answer).operation
+    output.result(f"{_approval_line(decided)}; {verb} by {decided.checker}", **_approval_fields(decided))
 
 
-def _described(caller: Caller, operation_id: uuid.UUID) -> str:
+def _described(caller: calls.Caller, operation_id: uuid.UUID) -> str:
     lines = (_approval_line(one) for one in _waiting(caller) if one.operation_id == operation_id.bytes)
     return next(lines, f"{operation_id}, if it is still pending")
 
 
-def _approval_fields(operation: operations.Operation) -> dict[str, Any]:
+def _approval_fields(operation: operations_pb2.Operation) -> dict[str, Any]:
     return fields_of(operation) | {"operation_id": uuid.UUID(bytes=operation.operation_id)}
 
 
-def _approval_line(operation: operations.Operation) -> str:
+def _approval_line(operation: operations_pb2.Operation) -> str:
     payment = operation.transaction
     if payment.currency:
         amount = money(payment.currency, payment.amount_minor)
         what = f"{amount} from {_party(payment.payer)} to {_party(payment.payee)}"
     elif (batch := operation.batch).currency:
-        start = f"{clock_of(batch.currency).local(batch.start_time_ns):%Y-%m-%d %H:%M}"
+        start = output.local_time(batch.start_time_ns, batch.currency, output.TO_MINUTE)
         what = (
             f"{money(batch.currency, batch.total_minor)} from {_party(batch.payer)} in a batch of "
             f"{batch.accepted_rows} rows, paid {f'from {start}' if batch.start_time_ns else 'at once'}"
@@ -155,27 +134,17 @@ def consent() -> None:
 def list_consents(business: str, person: str, *, ended: bool) -> None:
     """List a business's active, paused and requested consents."""
     from kibubu.business.v1.accounts_pb2 import ListBusinessConsentsRequest
-    from kibubu.business.v1.accounts_pb2_grpc import AccountsServiceStub
     from kibubu.consents.v1 import consents_pb2 as pb
-
-    from cluster.operations.credentials import all_keys
 
     states = () if ended else (pb.CONSENT_STATE_WAITING, pb.CONSENT_STATE_ACTIVE, pb.CONSENT_STATE_PAUSED)
     request, count = ListBusinessConsentsRequest(business=business, states=states), 0
     output.result(consents=[])
     with caller_as(person) as caller:
-        if not business or next(all_keys(caller, business), None) is None:
-            raise click.ClickException(f"there is no business {business!r}; `kibubu api key list` shows them")
-        while True:
-            page = caller.leader(lambda channel: AccountsServiceStub(channel).ListBusinessConsents, request)
-            if page.HasField("refusal"):
-                raise click.ClickException(page.refusal.sentence)
+        credentials.require_business(caller, business)
+        for page in map(accepted, calls.pages(caller.leader, request)):
             for one in page.consents:
                 output.item("consents", _consent_line(one), _consent_fields(one))
             count += len(page.consents)
-            if not page.next_page_token:
-                break
-            request.page_token = page.next_page_token
     if not count:
         output.result("no consents")
 
@@ -188,14 +157,11 @@ def list_consents(business: str, person: str, *, ended: bool) -> None:
 def cancel(business: str, consent_id: uuid.UUID, person: str, *, yes: bool) -> None:
     """Cancel a mandate, link or code of BUSINESS permanently."""
     from kibubu.business.v1.accounts_pb2 import CancelConsentRequest
-    from kibubu.business.v1.accounts_pb2_grpc import AccountsServiceStub
 
     request = CancelConsentRequest(business=business, consent_id=consent_id.hex)
     with caller_as(person) as caller:
         confirm_at_terminal(f"This cancels {consent_id}. A new consent needs the customer's PIN.", yes=yes)
-        answer = caller.leader(lambda channel: AccountsServiceStub(channel).CancelConsent, request)
-    if answer.HasField("refusal"):
-        raise click.ClickException(answer.refusal.sentence)
+        answer = accepted(calls.ask_leader(caller, request))
     output.result(_consent_line(answer.consent), **_consent_fields(answer.consent))
 
 
@@ -204,24 +170,15 @@ def _consent_fields(found: Consent) -> dict[str, Any]:
 
 
 def _consent_line(found: Consent) -> str:
-    from kibubu.consents.v1.consents_pb2 import ConsentKind, ConsentState
+    from kibubu.consents.v1 import consents_pb2
 
-    kind = ConsentKind.Name(found.kind).removeprefix("CONSENT_KIND_").lower()
-    state = ConsentState.Name(found.state).removeprefix("CONSENT_STATE_").lower()
+    kind = consents_pb2.ConsentKind.Name(found.kind).removeprefix("CONSENT_KIND_").lower()
+    state = consents_pb2.ConsentState.Name(found.state).removeprefix("CONSENT_STATE_").lower()
     limit = f", up to {money(found.currency, found.terms.amount_max_minor)}" if found.terms.amount_max_minor else ""
     parties = f"{found.account.name} ({found.account.number}) to {found.payee.kind}:{found.payee.number}"
     return f"{uuid.UUID(found.consent_id)}  {kind:<7}  {state:<9}  {parties}{limit}"
 
 
-@click.group()
+@click.group(commands=[approval, callback, consent, keys, listen, business_account, validation])
 def api() -> None:
     """Manage businesses' API keys, approvals and callbacks."""
-
-
-api.add_command(approval)
-api.add_command(callback)
-api.add_command(consent)
-api.add_command(keys)
-api.add_command(listen)
-api.add_command(business_account)
-api.add_command(validation)

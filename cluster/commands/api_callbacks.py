@@ -13,20 +13,20 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cluster import output
+from cluster.commands.lazy import callbacks_pb2, calls, credentials, demo, sandbox
 from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as, moment_of
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.environment import existing_layout
-from cluster.output import fields_of
+from cluster.output import escaped, fields_of, local_time
 from kibubu_client.country_clock import clock_of
+from kibubu_client.errors import KibubuError
 from kibubu_shared.admin import progress
 from kibubu_shared.admin.command_name import command_name
 from kibubu_shared.admin.layout import LOOPBACK, Layout
 from kibubu_shared.admin.vocabulary import DELIVERY_STATES, SANDBOX_BUSINESS
 
 if TYPE_CHECKING:
-    from kibubu.business.v1 import callbacks_pb2 as pb
-
-    from kibubu_shared.admin.calls import Caller
+    _Paged = callbacks_pb2.ListDeliveriesRequest | callbacks_pb2.ResendDeliveriesRequest
 
 _BUSINESS = click.argument("business")
 _NUMBER = click.IntRange(1, 2**63)
@@ -55,12 +55,10 @@ def callback() -> None:
 @AS
 def list_deliveries(business: str, since: str | None, state: str | None, currency: str, person: str) -> None:
     """List a business's callback deliveries, oldest first."""
-    from kibubu.business.v1 import callbacks_pb2 as pb
-
     count = 0
     output.result(deliveries=[])
     with _calls(person, business) as call:
-        for page in _pages(call, pb.ListDeliveriesRequest(**_selection(since, state, currency))):
+        for page in _pages(call, callbacks_pb2.ListDeliveriesRequest(**_selection(since, state, currency))):
             count += len(page.deliveries)
             for delivery in page.deliveries:
                 output.item("deliveries", _line(delivery, currency), _fields(delivery))
@@ -75,22 +73,17 @@ def list_deliveries(business: str, since: str | None, state: str | None, currenc
 @AS
 def show(business: str, number: int, currency: str, person: str) -> None:
     """Show a delivery and its attempts, newest first."""
-    from kibubu.business.v1 import callbacks_pb2 as pb
-
     with _calls(person, business) as call:
-        found = call(pb.GetDeliveryRequest(number=number))
-    output.result(
-        _line(found.delivery, currency),
-        delivery=_fields(found.delivery),
-        attempts=[_attempt_fields(one) for one in found.attempts],
-    )
+        found = call(callbacks_pb2.GetDeliveryRequest(number=number))
+    attempts = [_attempt_fields(one) for one in found.attempts]
+    output.result(_line(found.delivery, currency), delivery=_fields(found.delivery), attempts=attempts)
     if found.delivery.due_time_ns:
-        output.result(f"next attempt at {_time(found.delivery.due_time_ns, currency)}")
+        output.result(f"next attempt at {local_time(found.delivery.due_time_ns, currency)}")
     for attempt in found.attempts:
         answer = f"{attempt.status} {attempt.answer.decode(errors='replace')}" if attempt.status else attempt.error
-        output.result(_printable(f"{_time(attempt.send_time_ns, currency)}  {attempt.method} {attempt.url}"))
-        output.result(_printable(f"  sent: {attempt.body.decode(errors='replace')}"))
-        output.result(_printable(f"  after {attempt.duration_ms} ms: {answer}"))
+        output.result(escaped(f"{local_time(attempt.send_time_ns, currency)}  {attempt.method} {attempt.url}"))
+        output.result(escaped(f"  sent: {attempt.body.decode(errors='replace')}"))
+        output.result(escaped(f"  after {attempt.duration_ms} ms: {answer}"))
 
 
 @callback.command()
@@ -105,16 +98,13 @@ def resend(
     business: str, number: int | None, since: str | None, state: str | None, currency: str, person: str, *, yes: bool
 ) -> None:
     """Resend one delivery, or all deliveries since a given time."""
-    from kibubu.business.v1 import callbacks_pb2 as pb
-
     if bool(number) == bool(since) or (number and state):
         raise click.ClickException("give either a delivery's number, or --since (optionally with --state)")
     with _calls(person, business) as call:
         if since:
-            confirm_at_terminal(
-                f"This resends all {state or 'earlier'} callbacks of {business} since {since}.", yes=yes
-            )
-        pages = _pages(call, pb.ResendDeliveriesRequest(number=number, **_selection(since, state, currency)))
+            plan = f"This resends all {state or 'earlier'} callbacks of {business} since {since}."
+            confirm_at_terminal(plan, yes=yes)
+        pages = _pages(call, callbacks_pb2.ResendDeliveriesRequest(number=number, **_selection(since, state, currency)))
         queued = sum(page.count for page in pages)
     output.result(f"{queued} queued", queued=queued)
 
@@ -125,15 +115,10 @@ def resend(
 @AS
 def switch_on(business: str, url: str, person: str) -> None:
     """Re-enable a callback URL that answered 410 Gone."""
-    from kibubu.business.v1 import callbacks_pb2 as pb
-
     with _calls(person, business) as call:
-        call(pb.SwitchAddressOnRequest(url=url))
-    output.result(
-        "The URL is enabled. To send the callbacks that it missed, run `resend --since MOMENT --state switched_off`.",
-        business=business,
-        url=url,
-    )
+        call(callbacks_pb2.SwitchAddressOnRequest(url=url))
+    text = "The URL is enabled. To send the callbacks that it missed, run `resend --since MOMENT --state switched_off`."
+    output.result(text, business=business, url=url)
 
 
 @callback.command()
@@ -152,42 +137,36 @@ def secret(business: str, overlap_hours: int | None, currency: str, person: str,
 
     The current secret of BUSINESS is listed first.
     """
-    from kibubu.business.v1 import callbacks_pb2 as pb
-
     if overlap_hours is not None and not rotate:
         raise click.ClickException("--overlap-hours: only with --rotate")
-    change = pb.ChangeSigningSecretRequest(request_id=os.urandom(16), overlap_s=overlap_hours and overlap_hours * 3_600)
+    overlap_s = overlap_hours and overlap_hours * 3_600
+    change = callbacks_pb2.ChangeSigningSecretRequest(request_id=os.urandom(16), overlap_s=overlap_s)
     with _calls(person, business) as call:
         if rotate:
             hours = 24 if overlap_hours is None else overlap_hours
-            confirm_at_terminal(
-                f"This gives {business} a new signing secret; the old one expires in {hours} h.", yes=yes
-            )
-        for one in call(change if rotate else pb.GetSigningSecretsRequest()).secrets:
-            until = f"  until {_time(one.expire_time_ns, currency)}" if one.expire_time_ns else ""
+            plan = f"This gives {business} a new signing secret; the old one expires in {hours} h."
+            confirm_at_terminal(plan, yes=yes)
+        for one in call(change if rotate else callbacks_pb2.GetSigningSecretsRequest()).secrets:
+            until = f"  until {local_time(one.expire_time_ns, currency)}" if one.expire_time_ns else ""
             output.item("secrets", one.secret + until, one)
 
 
 @contextmanager
 def _calls(person: str, business: str) -> Iterator[_Call]:
-    from cluster.operations.credentials import all_keys
-    from kibubu_client.errors import KibubuError
-    from kibubu_shared.admin.calls import ask_leader
 
     def call(request: Any) -> Any:
         request.business = business
-        response = ask_leader(caller, request)
+        response = calls.ask_leader(caller, request)
         if response.HasField("refusal"):
             raise KibubuError(f"{response.refusal.field}: {response.refusal.sentence}")
         return response
 
     with caller_as(person) as caller:
-        if not business or next(all_keys(caller, business), None) is None:
-            raise KibubuError(f"there is no business {business!r}; `kibubu api key list` shows them")
+        credentials.require_business(caller, business)
         yield call
 
 
-def _pages(call: _Call, request: pb.ListDeliveriesRequest | pb.ResendDeliveriesRequest) -> Iterator[Any]:
+def _pages(call: _Call, request: _Paged) -> Iterator[Any]:
     while True:
         page = call(request)
         yield page
@@ -203,39 +182,27 @@ def _selection(since: str | None, state: str | None, currency: str) -> dict[str,
     return {"since_time_ns": since_ns, "state": STATES[state] if state else None}
 
 
-def _fields(delivery: pb.Delivery) -> dict[str, Any]:
+def _fields(delivery: callbacks_pb2.Delivery) -> dict[str, Any]:
     return fields_of(delivery) | {"last_attempt": _attempt_fields(delivery.last_attempt)}
 
 
-def _attempt_fields(attempt: pb.Attempt) -> dict[str, Any]:
+def _attempt_fields(attempt: callbacks_pb2.Attempt) -> dict[str, Any]:
     return fields_of(attempt) | {name: getattr(attempt, name).decode(errors="replace") for name in ("body", "answer")}
 
 
-def _line(delivery: pb.Delivery, currency: str) -> str:
+def _line(delivery: callbacks_pb2.Delivery, currency: str) -> str:
     from kibubu_client.callbacks import STATE_NAMES
 
     state, last = STATE_NAMES.get(delivery.state, "unknown"), delivery.last_attempt
-    head = f"{delivery.number:>6}  {_time(delivery.queue_time_ns, currency)}  {state:<12}"
-    return _printable(f"{head}  {delivery.event.id}  {delivery.event.url}  {last.status or last.error}").rstrip()
-
-
-def _time(time_ns: int, currency: str) -> str:
-    return f"{clock_of(currency).local(time_ns):%Y-%m-%d %H:%M:%S}"
-
-
-def _printable(text: str) -> str:
-    """Escape unprintable characters, so that a receiver's response cannot control the operator's terminal."""
-    return "".join(letter if letter.isprintable() else repr(letter)[1:-1] for letter in text)
+    head = f"{delivery.number:>6}  {local_time(delivery.queue_time_ns, currency)}  {state:<12}"
+    return escaped(f"{head}  {delivery.event.id}  {delivery.event.url}  {last.status or last.error}").rstrip()
 
 
 def line_to_paste(layout: Layout) -> str:
     """Return a shell command that asks the first demo customer for a small amount and then shows the callback."""
-    from cluster.setup import demo, sandbox
-    from cluster.setup.demo import local_phone, local_units
-
     push = {
-        "BusinessShortCode": sandbox.PAYBILL, "Amount": local_units(150),
-        "PhoneNumber": local_phone(demo.CUSTOMERS[0].value),
+        "BusinessShortCode": sandbox.PAYBILL, "Amount": demo.local_units(150),
+        "PhoneNumber": demo.local_phone(demo.CUSTOMERS[0].value),
         "AccountReference": "order-1", "CallBackURL": f"http://{LOOPBACK}:{layout.listener_port}/paid",
     }  # fmt: skip
     return (
@@ -272,11 +239,13 @@ def listen(port: int | None, business: str, person: str, *, once: bool) -> None:
                     listener.handle_request()
 
 
-def _signing_secrets(caller: Caller, business: str) -> list[str]:
-    from kibubu.business.v1 import callbacks_pb2, callbacks_pb2_grpc
-
-    request = callbacks_pb2.GetSigningSecretsRequest(business=business)
-    answer = caller.leader(lambda c: callbacks_pb2_grpc.CallbacksServiceStub(c).GetSigningSecrets, request)
+def accepted(answer: Any) -> Any:
+    """Return an answer of the business API, unless it is a refusal."""
     if answer.HasField("refusal"):
         raise click.ClickException(answer.refusal.sentence)
+    return answer
+
+
+def _signing_secrets(caller: calls.Caller, business: str) -> list[str]:
+    answer = accepted(calls.ask_leader(caller, callbacks_pb2.GetSigningSecretsRequest(business=business)))
     return [one.secret for one in answer.secrets]

@@ -3,31 +3,27 @@
 from __future__ import annotations
 
 import uuid
-from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any
+from collections.abc import Sequence
+from typing import Any
 
 import click
 
 from cluster import output
-from cluster.commands.shared_options import AS, IN_CURRENCY, alias, caller_as
+from cluster.commands.lazy import calls, credentials, keys_pb2, proposals
+from cluster.commands.shared_options import AS, IN_CURRENCY, Decorator, alias, caller_as, combined, number_option
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.output import fields_of
 from kibubu_client.currencies import CURRENCIES
+from kibubu_client.errors import UnknownOutcomeError
 from kibubu_shared.admin.layout import OPERATOR
 from kibubu_shared.admin.money import AmountError, parse_amount_minor
 from kibubu_shared.admin.vocabulary import RIGHT_NAMES
 
-if TYPE_CHECKING:
-    from kibubu.business.v1.keys_pb2 import Key, KeyAccount, PutKeyResponse
-
-    from kibubu_shared.admin.calls import Caller
-
 _KEY_ID = click.argument("key_id")
-_Command = Callable[..., None]
 
 
-def _terms(*, are_required: bool) -> Callable[[_Command], _Command]:
-    options = (
+def _terms(*, are_required: bool) -> Decorator:
+    return combined(
         click.option("--holder", required=are_required, help="The person who is responsible for the key."),
         click.option(
             "--account", "accounts", multiple=True, required=are_required,
@@ -55,13 +51,6 @@ def _terms(*, are_required: bool) -> Callable[[_Command], _Command]:
         AS,
     )  # fmt: skip
 
-    def decorated(command: _Command) -> _Command:
-        for option in reversed(options):
-            command = option(command)
-        return command
-
-    return decorated
-
 
 @click.group("key")
 def keys() -> None:
@@ -79,9 +68,7 @@ def create(business: str, person: str, **terms: Any) -> None:
 
     BUSINESS is a short name, such as mama-mboga. The key's secret is shown only once.
     """
-    from kibubu.business.v1.keys_pb2 import Key
-
-    key = Key(key_id=str(uuid.uuid4()), business=business)
+    key = keys_pb2.Key(key_id=str(uuid.uuid4()), business=business)
     with caller_as(person) as caller:
         _set_terms(key, **terms)
         _put_with_new_secret(caller, key)
@@ -94,8 +81,6 @@ def create(business: str, person: str, **terms: Any) -> None:
 @click.option("--withdrawn", is_flag=True, help="Also list revoked keys.")
 def list_keys(business: str, *, withdrawn: bool) -> None:
     """List the API keys of all businesses, or of one."""
-    from cluster.operations import credentials
-
     with caller_as(OPERATOR) as caller:
         found = [key for key in credentials.all_keys(caller, business) if withdrawn or not key.withdrawn]
     found.sort(key=lambda key: (key.business, key.holder))
@@ -111,8 +96,6 @@ def change(key_id: str, person: str, **terms: Any) -> None:
     Each option that you give replaces that setting as a whole: one --account replaces all accounts. Other settings
     stay.
     """
-    from cluster.operations import credentials
-
     with caller_as(person) as caller:
         key = _key_in_use(caller, key_id)
         _set_terms(key, **terms)
@@ -121,26 +104,24 @@ def change(key_id: str, person: str, **terms: Any) -> None:
 
 @keys.command()
 @_KEY_ID
-@click.option(
-    "--overlap-hours", type=click.IntRange(0, 720), default=24, show_default=True,
+@number_option(
+    "--overlap-hours",
+    within=(0, 720),
+    default=24,
     help="Keep the old secret valid for this many hours. Use 0 if it has leaked.",
-)  # fmt: skip
+)
 @AS
 @YES
 def rotate(key_id: str, overlap_hours: int, person: str, *, yes: bool) -> None:
     """Replace an API key's secret."""
-    from cluster.operations import credentials
-
     with caller_as(person) as caller:
         key = _key_in_use(caller, key_id)
-        confirm_at_terminal(
-            f"In {overlap_hours} h, this invalidates the current secret of {credentials.key_text(key)}", yes=yes
-        )
+        plan = f"In {overlap_hours} h, this invalidates the current secret of {credentials.key_text(key)}"
+        confirm_at_terminal(plan, yes=yes)
         _put_with_new_secret(caller, key, overlap_hours * 3_600)
     when = f"{overlap_hours} h after" if overlap_hours else "when"
-    output.result(
-        f"the old secret and its tokens expire {when} the new one takes effect", overlap_s=overlap_hours * 3_600
-    )
+    text = f"the old secret and its tokens expire {when} the new one takes effect"
+    output.result(text, overlap_s=overlap_hours * 3_600)
 
 
 @keys.command(short_help="Revoke an API key.")
@@ -149,8 +130,6 @@ def rotate(key_id: str, overlap_hours: int, person: str, *, yes: bool) -> None:
 @YES
 def revoke(key_id: str, person: str, *, yes: bool) -> None:
     """Revoke an API key and its tokens, immediately and permanently. This never needs a second approver."""
-    from cluster.operations import credentials
-
     with caller_as(person) as caller:
         key = credentials.existing_key(caller, key_id)
         confirm_at_terminal(f"This immediately and permanently revokes {credentials.key_text(key)}", yes=yes)
@@ -176,17 +155,14 @@ def business_account(name: str, approval_above: str, business: str, currency: st
     """Set which payments of an account need an approval.
 
     NAME is a till, paybill or agent, as till:123456. The business's second approver decides these payments."""
-    from cluster.operations import credentials, proposals
-
     with caller_as(person) as caller:
         account = key_account(name, currency)
         if (minor := _limit_minor(approval_above, account.currency, "--approval-above")) is not None:
             account.approval_above_minor = minor
         if business:
-            confirm_at_terminal(
-                f"This assigns {name} to {business}; the keys of any other business lose access to it.", yes=yes
-            )
-        response = credentials.put_account(caller, account, business)
+            plan = f"This assigns {name} to {business}; the keys of any other business lose access to it."
+            confirm_at_terminal(plan, yes=yes)
+        response = calls.ask_leader(caller, keys_pb2.PutBusinessAccountRequest(account=account, business=business))
     output.result(status="ok", business=response.business, account=account)
     text = f"{response.business}: {credentials.account_text(account)}"
     output.result(proposals.pending_report(text, response.proposal_id) if response.proposal_id else text)
@@ -203,21 +179,18 @@ def validation(name: str, state: str, currency: str, person: str) -> None:
     NAME is the account, such as paybill:888880. While validation is on, Kibubu calls the business's registered
     validation URL before each incoming payment.
     """
-    from cluster.operations import credentials
-
     with caller_as(person) as caller:
         account = key_account(name, currency)
-        business = credentials.set_validation(caller, account, is_on=state == "on")
+        request = keys_pb2.SetValidationRequest(account=account, is_on=state == "on")
+        business = calls.ask_leader(caller, request).business
     text = f"{business}: validation is {state} for {credentials.account_text(account)}"
     output.result(text, status="ok", business=business, account=account, is_validation_on=state == "on")
 
 
 def _set_terms(
-    key: Key, *, holder: str | None, accounts: Sequence[str], rights: Sequence[str], daily_max: str | None,
+    key: keys_pb2.Key, *, holder: str | None, accounts: Sequence[str], rights: Sequence[str], daily_max: str | None,
     rate: int | None, repeats: str | None, collect_from_own_accounts: str | None, currency: str,
 ) -> None:  # fmt: skip
-    from cluster.operations import credentials
-
     key.holder = key.holder if holder is None else holder
     key.requests_per_s_max = rate or key.requests_per_s_max
     if repeats:
@@ -241,15 +214,13 @@ def _set_terms(
         )
 
 
-def key_account(name: str, currency: str) -> KeyAccount:
-    from kibubu.business.v1.keys_pb2 import KeyAccount
-
+def key_account(name: str, currency: str) -> keys_pb2.KeyAccount:
     handle, _, own_currency = name.partition("/")
     kind, _, number = handle.partition(":")
     currency = own_currency.upper() or currency
     if not number or currency not in CURRENCIES:
         raise click.UsageError(f"{name}: write an account as till:123456, or with its currency as till:123456/UGX")
-    return KeyAccount(kind=kind.strip().lower(), number=number.strip(), currency=currency)
+    return keys_pb2.KeyAccount(kind=kind.strip().lower(), number=number.strip(), currency=currency)
 
 
 def daily_limit(text: str, currency: str) -> tuple[str, int]:
@@ -270,9 +241,7 @@ def _limit_minor(text: str, currency: str, option: str) -> int | None:
         raise click.BadParameter(str(error), param_hint=option) from error
 
 
-def _key_in_use(caller: Caller, key_id: str) -> Key:
-    from cluster.operations import credentials
-
+def _key_in_use(caller: calls.Caller, key_id: str) -> keys_pb2.Key:
     key = credentials.existing_key(caller, key_id)
     if key.withdrawn:
         raise click.ClickException(
@@ -281,27 +250,18 @@ def _key_in_use(caller: Caller, key_id: str) -> Key:
     return key
 
 
-def _put_with_new_secret(caller: Caller, key: Key, former_secret_lifetime_s: int = 0) -> None:
-    from cluster.operations import credentials
-    from kibubu_client.errors import UnknownOutcomeError
-
+def _put_with_new_secret(caller: calls.Caller, key: keys_pb2.Key, former_secret_lifetime_s: int = 0) -> None:
     secret = credentials.new_secret()
     try:
         _report(key.key_id, credentials.put_key(caller, key, secret, former_secret_lifetime_s))
     except UnknownOutcomeError:
-        output.result(
-            f"if `kibubu api key list` shows version {key.version + 1} of {key.key_id}, its secret is {secret}",
-            key_id=key.key_id,
-            version=key.version + 1,
-            secret=secret,
-        )
+        text = f"if `kibubu api key list` shows version {key.version + 1} of {key.key_id}, its secret is {secret}"
+        output.result(text, key_id=key.key_id, version=key.version + 1, secret=secret)
         raise
     output.result(f"  secret    {secret}   (shown only now)", secret=secret)
 
 
-def _report(key_id: str, response: PutKeyResponse) -> None:
-    from cluster.operations import credentials, proposals
-
+def _report(key_id: str, response: keys_pb2.PutKeyResponse) -> None:
     if response.proposal_id:
         output.result(proposals.pending_report(f"key {key_id}", response.proposal_id), key_id=key_id)
     else:

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterator
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import TYPE_CHECKING
 
 import click
 
 from cluster import confirmation, errors, output
-from cluster.commands.shared_options import AS, DAY, caller_as, day_of
+from cluster.commands.shared_options import AS, DAY, caller_as, day_of, utc_ns
+from cluster.environment import existing_layout
+from kibubu_client.errors import KibubuError
 
 if TYPE_CHECKING:
     from kibubu.admin.v1.admin_pb2 import Archive
@@ -54,7 +56,7 @@ def move(before: datetime | None, everything: bool, yes: bool, person: str) -> N
     if everything == (before is not None):
         raise click.UsageError("give either --before DAY or --all")
     what = f"the history before {day_of('--before', before)} (UTC)" if before else "all history up to now"
-    time_ns = int(before.replace(tzinfo=UTC).timestamp()) * 10**9 if before else _END_OF_TIME_NS
+    time_ns = utc_ns(before) if before else _END_OF_TIME_NS
     with _archives(person) as archives:
         position = archives.common_position()
         confirmation.confirm(
@@ -67,7 +69,6 @@ def move(before: datetime | None, everything: bool, yes: bool, person: str) -> N
 
 @contextlib.contextmanager
 def _archives(person: str) -> Iterator[Archives]:
-    from cluster.environment import existing_layout
     from cluster.operations.archive import Archives
 
     with caller_as(person) as caller:
@@ -78,7 +79,6 @@ def _archives(person: str) -> Iterator[Archives]:
 def _report(node_ids: list[str], ask: Callable[[str], Archive]) -> None:
     """Call `ask` for each node and print the results. If one node fails, the others are still asked."""
     from cluster.operations.archive import lines_of
-    from kibubu_client.errors import KibubuError
 
     found: dict[str, Archive] = {}
     failures: list[KibubuError] = []

@@ -2,26 +2,30 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import re
 import shutil
 import sys
 from contextlib import ExitStack
-from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 import click
 
 from cluster import confirmation, output
+from cluster.commands.lazy import backup_program, calls, health, processes
+from cluster.commands.shared_options import FILE, PATH, require_stopped
 from cluster.environment import existing_layout
-from cluster.errors import CommandError
+from cluster.errors import CommandError, expected
 from kibubu_shared.admin import progress
 from kibubu_shared.admin.command_name import command_name
 from kibubu_shared.admin.layout import NODE_IDS, PROJECT_ROOT, SMS, Layout, LayoutError
 
+_FOLDER = click.argument("folder", type=PATH)
+_GENERATION = re.compile(r"--generation \S+")
 _SETTINGS = click.option(
-    "--settings", type=click.Path(dir_okay=False, path_type=Path), default="/etc/kibubu/prune.env", show_default=True,
+    "--settings", type=FILE, default="/etc/kibubu/prune.env", show_default=True,
     help="The file with the repository's variables, and credentials that may delete.",
 )  # fmt: skip
 _WORK = click.option(
@@ -38,12 +42,9 @@ def backups() -> None:
 @backups.command(short_help="Create the backup repository.")
 def init() -> None:
     """Create the repository that /etc/kibubu/backup.env names. Run this once, on one host."""
-    from cluster.operations.backups import call_as_node
-
-    call_as_node("init")
-    output.result(
-        "The backup repository is created. Keep its password elsewhere: without it no copy can be read.", is_made=True
-    )
+    backup_program.call_as_node("init")
+    text = "The backup repository is created. Keep its password elsewhere: without it no copy can be read."
+    output.result(text, is_made=True)
 
 
 @backups.command("list")
@@ -55,13 +56,11 @@ def list_copies() -> None:
     from rich.console import Group
     from rich.table import Table
 
-    from cluster.operations.backups import call_as_node
-
-    listed = call_as_node("list")
+    listed = backup_program.call_as_node("list")
     copies, damaged = listed["copies"], listed["damaged_copies"]
     table = Table("copy", "of", "ledger ends (UTC)", "age", "transfers", "", box=None, pad_edge=False)
     for copy in copies:
-        end = f"{datetime.fromtimestamp(copy['end_time_ns'] // 1_000_000_000, UTC):%Y-%m-%d %H:%M:%S}"
+        end = output.utc(copy["end_time_ns"])
         remark = "abandoned by a restore" if copy["is_given_up"] else ""
         table.add_row(copy["id"], copy["node"], end, copy["age"], f"{copy['transfers_total']:,}", remark)
     shown = table if copies else "The store has no verified copy of this cluster."
@@ -75,9 +74,7 @@ def _describe_damage(copy_ids: list[str]) -> str:
 @backups.command()
 def check() -> None:
     """Read the whole store and mark the copies that are damaged."""
-    from cluster.operations.backups import call_as_node
-
-    checked = call_as_node("check")
+    checked = backup_program.call_as_node("check")
     if checked["damaged_copies"]:
         raise CommandError(_describe_damage(checked["damaged_copies"]))
     output.result(f"Every copy can be read ({len(checked['copies'])} in all).", **checked)
@@ -95,16 +92,11 @@ def _plan_of_repair(listed: dict[str, Any]) -> str:
 @confirmation.YES
 def repair(*, yes: bool) -> None:
     """Delete the damaged copies, so that new backups succeed again."""
-    from cluster.operations.backups import call_as_node
-
     if not yes:
-        confirmation.confirm(_plan_of_repair(call_as_node("list")), yes=False)
-    done = call_as_node("repair")
-    output.result(
-        f"The store is repaired. Deleted copies: {', '.join(done['deleted_copies']) or 'none'}.\n"
-        "Store a new copy now with `systemctl start kibubu-backup`.",
-        **done,
-    )
+        confirmation.confirm(_plan_of_repair(backup_program.call_as_node("list")), yes=False)
+    done = backup_program.call_as_node("repair")
+    text = f"The store is repaired. Deleted copies: {', '.join(done['deleted_copies']) or 'none'}."
+    output.result(f"{text}\nStore a new copy now with `systemctl start kibubu-backup`.", **done)
 
 
 @backups.command(short_help="Remove old copies from an append-only store.")
@@ -117,12 +109,10 @@ def prune(settings: Path, work: Path, *, repairs: bool, yes: bool) -> None:
 
     A copy's age counts from the run that first saw it, so forged dates and copies do not shorten it.
     """
-    from cluster.operations.backups import call_for_pruning
-
     if repairs:
         warning = "This permanently deletes the damaged copies. Continue only if the cluster's nodes are running."
         confirmation.confirm(warning, yes=yes)
-    done = call_for_pruning("prune-repair" if repairs else "prune", settings, work)
+    done = backup_program.call_for_pruning("prune-repair" if repairs else "prune", settings, work)
     output.result(f"Deleted copies: {', '.join(done['deleted_copies']) or 'none'}.", **done)
 
 
@@ -131,13 +121,8 @@ def prune(settings: Path, work: Path, *, repairs: bool, yes: bool) -> None:
 @_WORK
 def arrivals(settings: Path, work: Path) -> None:
     """List each snapshot with the time at which this machine first saw it. The hosts cannot forge that time."""
-    from cluster.operations.backups import call_for_pruning
-
-    listed = call_for_pruning("arrivals", settings, work)
-    lines = [
-        f"{one['id']}  {datetime.fromtimestamp(one['seen_time_ns'] // 1_000_000_000, UTC):%F %T} UTC  {one['tag']!a}"
-        for one in listed["snapshots"]
-    ]
+    listed = backup_program.call_for_pruning("arrivals", settings, work)
+    lines = [f"{one['id']}  {output.utc(one['seen_time_ns'])} UTC  {one['tag']!a}" for one in listed["snapshots"]]
     output.result("\n".join(lines) or "The store is empty.", **listed)
 
 
@@ -147,28 +132,20 @@ def arrivals(settings: Path, work: Path) -> None:
 @confirmation.YES
 def restore_scheduled(copy: str | None, *, join: bool, yes: bool) -> None:
     """Restore this host's node from COPY, an ID or `latest`. Its present data is moved aside. Stop all nodes first."""
-    from cluster.operations.backups import call_as_node
-
     if join == (copy is not None):
         raise click.UsageError("Name a COPY on the first host, and pass --join on the others.")
     if not yes:
-        plan = call_as_node("plan", "--join" if join else f"--copy={copy}")
+        plan = backup_program.call_as_node("plan", "--join" if join else f"--copy={copy}")
         copy = plan["copy"]
         confirmation.confirm(f"This replaces the ledger of {plan['node']} by copy {copy}.\n{plan['loss']}", yes=yes)
-    done = call_as_node("restore", "--join" if join else f"--copy={copy}")
-    lines = [
-        done["loss"],
-        f"{done['node']} is restored from copy {done['copy']}. Its previous data is in {done['kept']}.",
-    ]
+    done = backup_program.call_as_node("restore", "--join" if join else f"--copy={copy}")
+    restored = f"{done['node']} is restored from copy {done['copy']}. Its previous data is in {done['kept']}."
+    lines = [done["loss"], restored]
     lines.append("The node starts only with the PIN key and the master key of the cluster that was backed up.")
     lines.append("Jobs that move money stay paused until you run `kibubu rails recover` on the workstation.")
     if not join:
         lines.append("Restore with --join at each other host, before any node starts.")
     output.result("\n".join(lines), **done)
-
-
-_FOLDER = click.argument("folder", type=click.Path(path_type=Path))
-_GENERATION = re.compile(r"--generation \S+")
 
 
 @click.command(short_help="Copy a node's ledger into a folder.")
@@ -209,15 +186,11 @@ def _end_of(folder: Path) -> dict[str, Any]:
 
 def _cluster_position(layout: Layout) -> int:
     """Return the highest committed log position of the running nodes, or 0 if none is running."""
-    from kibubu_shared.admin.calls import operator_caller
-    from kibubu_shared.admin.nodes import processes
-    from kibubu_shared.admin.nodes.health import node_status
-
     running = [node for node in NODE_IDS if processes.find_process(layout.pid_file(node)) is not None]
     if not running:
         return 0
-    with operator_caller(layout) as caller:
-        found = [node_status(caller, layout.api_address(node)) for node in running]
+    with calls.operator_caller(layout) as caller:
+        found = [health.node_status(caller, layout.api_address(node)) for node in running]
     return max((int(status.commit_position) for status in found if status), default=0)
 
 
@@ -236,12 +209,8 @@ def restore(folder: Path, erasures: tuple[Path, ...], *, yes: bool) -> None:
     The nodes' present data is moved aside, but only once all restored copies are ready. If the command is interrupted,
     run it again.
     """
-    from kibubu_shared.admin.nodes import processes
-
     layout = _layout()
-    running = [name for name in (*NODE_IDS, SMS) if processes.find_process(layout.pid_file(name)) is not None]
-    if running:
-        raise click.ClickException(f"{', '.join(running)} still running; stop the cluster with `kibubu down` first")
+    require_stopped(layout, (*NODE_IDS, SMS))
     with_ledger = next((node for node in NODE_IDS if (layout.data_dir(node) / "ledger").exists()), NODE_IDS[0])
     loss = _of_node(layout, with_ledger, "loss", folder)
     click.echo(loss)
@@ -255,7 +224,7 @@ def restore(folder: Path, erasures: tuple[Path, ...], *, yes: bool) -> None:
             lines = _of_node(layout, node, "restore", folder, "--into", str(made), *generation, *lists)
             generation = generation or _GENERATION.findall(lines)[0].split()
             click.echo(lines.partition("\n")[0])
-        kept = _take_places(layout, ready)
+        kept = _swap_data_folders(layout, ready)
     except KeyboardInterrupt as error:
         raise click.ClickException("interrupted; all data is where it was") from error
     finally:
@@ -268,7 +237,7 @@ def restore(folder: Path, erasures: tuple[Path, ...], *, yes: bool) -> None:
     click.echo(f"Jobs that move money stay paused until you run `{command_name()} rails recover`.", err=True)
 
 
-def _take_places(layout: Layout, ready: dict[str, Path]) -> list[Path]:
+def _swap_data_folders(layout: Layout, ready: dict[str, Path]) -> list[Path]:
     """Replace the data folders of all nodes or of none, and return where the old data was moved."""
     kept: list[Path] = []
     with ExitStack() as undo:
@@ -284,10 +253,8 @@ def _take_places(layout: Layout, ready: dict[str, Path]) -> list[Path]:
 
 
 def _layout() -> Layout:
-    try:
+    with expected(LayoutError):
         layout = existing_layout()
-    except LayoutError as error:
-        raise click.ClickException(str(error)) from error
     if not layout.is_local:
         raise click.ClickException(
             "this command is for the local cluster; hosts take scheduled backups, and restore with `kibubu backups`"
@@ -296,10 +263,8 @@ def _layout() -> Layout:
 
 
 def _free_name(data: Path) -> Path:
-    number = 1
-    while (aside := data.with_name(f"{data.name}-before-{number}")).exists():
-        number += 1
-    return aside
+    names = (data.with_name(f"{data.name}-before-{number}") for number in itertools.count(1))
+    return next(name for name in names if not name.exists())
 
 
 def _of_node(layout: Layout, node: str, action: str, folder: Path, *options: str) -> str:
@@ -309,7 +274,6 @@ def _of_node(layout: Layout, node: str, action: str, folder: Path, *options: str
 def _node_backup(action: str, folder: Path, *options: str) -> str:
     import subprocess
 
-    from cluster.operations.backups import failure_of
     from kibubu_shared.process.extras import lacking
 
     if advice := lacking("node"):
@@ -319,5 +283,5 @@ def _node_backup(action: str, folder: Path, *options: str) -> str:
         cwd=PROJECT_ROOT, capture_output=True, text=True, check=False,
     )  # fmt: skip
     if done.returncode:
-        raise click.ClickException(failure_of(done))
+        raise click.ClickException(backup_program.failure_of(done))
     return done.stdout.strip()

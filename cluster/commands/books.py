@@ -5,11 +5,12 @@ from __future__ import annotations
 from datetime import date, datetime, timedelta
 from itertools import groupby
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from cluster import output
+from cluster.commands.lazy import accounts, books, calls, host_plan, records
 from cluster.commands.shared_options import (
     AS,
     DAY,
@@ -18,6 +19,7 @@ from cluster.commands.shared_options import (
     cluster_errors,
     day_of,
     moment_of,
+    number_option,
     usual_caller,
 )
 from cluster.environment import existing_layout
@@ -28,25 +30,19 @@ from kibubu_client.taxes import fee_text
 from kibubu_shared.admin.money import money
 from kibubu_shared.admin.vocabulary import AccountKind
 
-if TYPE_CHECKING:
-    from kibubu_shared.admin.reports import books
-
-_FILE = click.Path(dir_okay=False, writable=True, path_type=Path)
+_COLUMNS = ("debits_minor", "credits_minor", "balance_minor", "span_debits_minor", "span_credits_minor")
+_WRITABLE_FILE = click.Path(dir_okay=False, writable=True, path_type=Path)
 
 
 @click.command()
 @click.argument("account")
-@click.option(
-    "--limit",
-    type=click.IntRange(1, 1000),
-    default=20,
-    show_default=True,
-    help="The number of lines, when no dates or output file are given.",
+@number_option(
+    "--limit", within=(1, 1000), default=20, help="The number of lines, when no dates or output file are given."
 )
 @click.option("--from", "from_day", type=DAY, help="The first day, such as 2026-11-24.")
 @click.option("--to", "to_day", type=DAY, help="The last day.")
-@click.option("--csv", "csv_file", type=_FILE, help="Write the statement to this CSV file.")
-@click.option("--pdf", "pdf_file", type=_FILE, help="Write the statement to this PDF file.")
+@click.option("--csv", "csv_file", type=_WRITABLE_FILE, help="Write the statement to this CSV file.")
+@click.option("--pdf", "pdf_file", type=_WRITABLE_FILE, help="Write the statement to this PDF file.")
 @click.option(
     "--for-customer",
     is_flag=True,
@@ -60,32 +56,26 @@ def statement(
 
     ACCOUNT is a phone number, till:... or #number. Dates are in the time zone of the account's country.
     """
-    from cluster.operations import records
-    from cluster.operations.records import StatementOptions
-    from kibubu_shared.admin.reports.books import TooLongError
-
     if from_day and to_day and to_day < from_day:
         raise click.ClickException("--to: is before --from")
     if csv_file and pdf_file:
         raise click.ClickException("--csv or --pdf, not both in one call")
     lines_max = None if from_day or to_day or csv_file or pdf_file else limit
     languages = _offered_languages() if for_customer and pdf_file else []
-    wanted = StatementOptions(
-        account, day_of("--from", from_day), day_of("--to", to_day), lines_max, csv_file, pdf_file, languages
-    )
+    days = day_of("--from", from_day), day_of("--to", to_day)
+    wanted = records.StatementOptions(account, *days, lines_max, csv_file, pdf_file, languages)
     make = records.statement_for_customer if for_customer else records.operator_statement
-    with usual_caller(TooLongError) as caller:
+    with usual_caller(books.TooLongError) as caller:
         lines = make(caller, wanted, output.console())
     if csv_file or pdf_file:
         output.result(f"{lines:,} lines in {csv_file or pdf_file}", line_count=lines, file=csv_file or pdf_file)
 
 
 def _offered_languages() -> list[str]:
-    from cluster.host.plan import profile_of_cluster
     from cluster.profile.reading import ProfileError
 
     with cluster_errors(ProfileError):
-        profile = profile_of_cluster(existing_layout())
+        profile = host_plan.profile_of_cluster(existing_layout())
     return profile.phone_settings["languages"] if profile else []
 
 
@@ -99,28 +89,21 @@ def balance(account: str, moment: str | None) -> None:
 
     With --at, show the balance at an earlier time.
     """
-    from cluster.operations.accounts import find_account
-    from kibubu_shared.admin.reports import books
-
     at = moment_of("--at", moment) if moment else None
     with usual_caller() as caller:
-        found = find_account(caller, account)
+        found = accounts.find_account(caller, account)
         at_ns = currency_of_ledger(found.ledger).clock.timestamp_ns(at) if at else 0
         had_minor = books.balance_at(caller, found.account_number, at_ns) if at else 0
     currency = currency_of_ledger(found.ledger)
     who = f"{found.name} (#{found.account_number})"
     output.result(**books.party_fields(found))
     if at:
-        output.result(
-            f"{who} at {moment}: {currency.letters} {currency.plain(had_minor)}", balance_minor=had_minor, time_ns=at_ns
-        )
+        text = f"{who} at {moment}: {currency.letters} {currency.plain(had_minor)}"
+        output.result(text, balance_minor=had_minor, time_ns=at_ns)
     else:
         free = currency.plain(found.available_minor)
-        output.result(
-            f"{who}: {currency.letters} {currency.plain(found.balance_minor)}, available {free}",
-            balance_minor=found.balance_minor,
-            available_minor=found.available_minor,
-        )
+        text = f"{who}: {currency.letters} {currency.plain(found.balance_minor)}, available {free}"
+        output.result(text, balance_minor=found.balance_minor, available_minor=found.available_minor)
 
 
 @click.command("trial-balance")
@@ -131,15 +114,12 @@ def trial_balance(day: datetime | None) -> None:
     Debits and credits are summed by kind of account. Savings and debts also show the customers' balance, and that of
     the system account which offsets it. The command fails if their totals differ.
     """
-    from kibubu_shared.admin.reports import books
-
     chosen = day_of("--day", day)
     with usual_caller() as caller:
         rows = books.trial_balance(caller, chosen)
         sides = {row: found for row in rows if (found := books.sides_minor(caller, row, chosen))}
-    output.result(
-        day=chosen, rows=[_row_fields(row) | ({"sides_minor": sides[row]} if row in sides else {}) for row in rows]
-    )
+    fields = [_row_fields(row) | ({"sides_minor": sides[row]} if row in sides else {}) for row in rows]
+    output.result(day=chosen, rows=fields)
     if not rows:
         output.result("nothing was posted yet")
     for ledger, of_ledger in groupby(rows, key=lambda row: row.ledger):
@@ -174,22 +154,14 @@ def _print_ledger(
     return bool(totals[0] == totals[1] and totals[3] == totals[4])
 
 
-_COLUMNS = ("debits_minor", "credits_minor", "balance_minor", "span_debits_minor", "span_credits_minor")
-
-
 @click.command()
 @click.argument("code")
 def receipt(code: str) -> None:
     """Look up a payment by its receipt."""
-    from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
-
-    from kibubu_shared.admin.reports import books
+    from kibubu.payments.v1 import payments_pb2
 
     with usual_caller() as caller:
-        answer = caller.leader(
-            lambda c: payments_pb2_grpc.PaymentsServiceStub(c).LookupPayment,
-            payments_pb2.LookupPaymentRequest(receipt=code),
-        )
+        answer = calls.ask_leader(caller, payments_pb2.LookupPaymentRequest(receipt=code))
         if not answer.found:
             raise click.ClickException(f"no payment has the receipt {code}")
         payer_name = books.payer_name(caller, answer.payment)
@@ -223,9 +195,7 @@ def receipt(code: str) -> None:
 )
 @click.option("--from", "from_day", type=DAY, help="The first day, such as 2026-11-24, in the country of --currency.")
 @click.option("--to", "to_day", type=DAY, help="The last day.")
-@click.option(
-    "--limit", type=click.IntRange(min=1), default=50, show_default=True, help="The number of records per page."
-)
+@number_option("--limit", within=(1, None), default=50, help="The number of records per page.")
 @click.option("--page", "page_token", default="", metavar="TOKEN", help="Continue where the previous page ended.")
 @IN_CURRENCY
 @AS
@@ -235,8 +205,6 @@ def audit(
 ) -> None:  # fmt: skip
     """List the changes that staff have made, newest first, with person, method and reason."""
     from kibubu.audit.v1 import audit_pb2
-
-    from cluster.operations import records
 
     first, last = day_of("--from", from_day), day_of("--to", to_day)
     if first and last and last < first:

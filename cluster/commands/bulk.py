@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import secrets
 import time
 from collections.abc import Sequence
 from pathlib import Path
@@ -10,16 +11,9 @@ from typing import TYPE_CHECKING
 import click
 
 from cluster import output
-from cluster.commands.shared_options import (
-    AS,
-    IN_CURRENCY,
-    TABLE_ERRORS,
-    TABLE_FILE,
-    caller_as,
-    check_lines,
-    report_invalid_lines,
-    table_format_options,
-)
+from cluster.commands.imports import TABLE_ERRORS, TABLE_FILE, check_lines, report_invalid_lines, table_format_options
+from cluster.commands.lazy import batches, bulk_pb2, bulk_views, calls, documents
+from cluster.commands.shared_options import AS, FILE, IN_CURRENCY, caller_as, number_option
 from cluster.confirmation import YES, ask_to, confirm_at_terminal
 from cluster.errors import CommandError, repeatable_with
 from kibubu_client.country_clock import clock_of
@@ -29,24 +23,13 @@ from kibubu_shared.admin.layout import OPERATOR
 from kibubu_shared.admin.money import money
 from kibubu_shared.admin.vocabulary import BATCH_ROWS_MAX
 from kibubu_shared.process.tuning import collect_seldom
+from kibubu_shared.tables.problems import TableError
 
 if TYPE_CHECKING:
-    from kibubu.bulk.v1 import bulk_pb2
-
-    from kibubu_shared.admin.batches import BatchPreview, Submission
-    from kibubu_shared.admin.calls import Caller
     from kibubu_shared.tables.table import ReadOptions
 
 LEFT_OUT_SHOWN_MAX = 20
-_NEW_FILE = click.Path(dir_okay=False, path_type=Path)
-_SHOWN = click.option(
-    "--rows",
-    "shown",
-    type=click.IntRange(0, BATCH_ROWS_MAX),
-    default=20,
-    show_default=True,
-    help="The number of rows to show.",
-)
+_SHOWN = number_option("--rows", "shown", within=(0, BATCH_ROWS_MAX), default=20, help="The number of rows to show.")
 _AGAINST = click.option("--against", multiple=True, help="Compare with this batch instead of last month's.")
 
 
@@ -80,25 +63,19 @@ def submit(
     """Submit a batch of payments for approval.
 
     FILE is a table (CSV or .xlsx) with the columns phone, amount and reference. Nothing is paid yet."""
-    import secrets
-
-    from cluster.commands import bulk_views as views
-    from kibubu_shared.admin import batches
-    from kibubu_shared.admin.batches import Submission
     from kibubu_shared.admin.tables.salaries import CORRECTS, read_salaries
-    from kibubu_shared.tables.problems import TableError
 
     chosen = batch_id or f"{clock_of(currency).date_of(time.time_ns()):%Y%m%d}-{secrets.token_hex(3)}"
     key, _, number = payer.replace(" ", "").partition(":")
     with caller_as(person, TableError) as caller:
         salaries = read_salaries(file, currency, saved, allow_duplicates=allow_duplicates)
-        submission = Submission(caller, chosen, f"{key.lower()}:{number}", currency, salaries)
+        submission = batches.Submission(caller, chosen, f"{key.lower()}:{number}", currency, salaries)
         _check(submission, file, errors)
         with repeatable_with(chosen):
             batch = submission.submit()
         with repeatable_with(chosen, has_begun=True):
             repeats = batches.repeats_of(caller, chosen)
-        views.print_batch(batch)
+        bulk_views.print_batch(batch)
         table = salaries.table
         report_invalid_lines(
             table, errors, {CORRECTS: lambda line: table.text(line, CORRECTS) or f"{chosen}/line-{line.number}"}
@@ -106,18 +83,13 @@ def submit(
     for note in salaries.notes:
         click.echo(note)
     if repeats:
-        click.echo(views.repeat_lines(batch, repeats))
-    output.result(
-        f"a second approver must run: {command_name()} bulk approve {chosen} --as NAME",
-        notes=salaries.notes,
-        repeats=repeats,
-    )
+        click.echo(bulk_views.repeat_lines(batch, repeats))
+    text = f"a second approver must run: {command_name()} bulk approve {chosen} --as NAME"
+    output.result(text, notes=salaries.notes, repeats=repeats)
 
 
-def _check(submission: Submission, file: Path, errors: Path | None) -> None:
+def _check(submission: batches.Submission, file: Path, errors: Path | None) -> None:
     """Validate the rows, or raise TableError. This must precede the first upload, which uses up the batch's ID."""
-    from kibubu_shared.tables.problems import TableError
-
     table = submission.salaries.table
     if errors is not None or submission.has_many_pages():
         submission.validate()
@@ -130,39 +102,29 @@ def _check(submission: Submission, file: Path, errors: Path | None) -> None:
 @click.argument("batch_id")
 @_AGAINST
 @_SHOWN
-@click.option(
-    "--csv", "csv_file", type=_NEW_FILE, help="Write each payee's previous and present amounts to this CSV file."
-)
+@click.option("--csv", "csv_file", type=FILE, help="Write each payee's previous and present amounts to this CSV file.")
 @AS
 def review(batch_id: str, against: Sequence[str], shown: int, csv_file: Path | None, person: str) -> None:
     """Review a batch before deciding it.
 
     This shows names, totals and the differences from last month. It changes nothing.
     """
-    from cluster.commands import bulk_views as views
-    from kibubu_shared.admin import batches
-
     with caller_as(person) as caller:
         found = _reviewed(caller, batches.batch_of(caller, batch_id), against, shown)
         if csv_file is not None:
-            views.write_people(csv_file, found)
+            bulk_views.write_people(csv_file, found)
 
 
-def _reviewed(caller: Caller, batch: bulk_pb2.Batch, against: Sequence[str], shown: int) -> BatchPreview:
-    from cluster.commands import bulk_views as views
-    from cluster.operations import documents
-    from kibubu_shared.admin import batches
-    from kibubu_shared.admin.batches import payer_of, review_of
-
-    found = review_of(caller, batch, against)
-    views.print_batch(batch)
-    funds_minor, repeats = payer_of(caller, batch).available_minor, batches.repeats_of(caller, batch.batch_id)
+def _reviewed(caller: calls.Caller, batch: bulk_pb2.Batch, against: Sequence[str], shown: int) -> batches.BatchPreview:
+    found = batches.review_of(caller, batch, against)
+    bulk_views.print_batch(batch)
+    funds_minor, repeats = batches.payer_of(caller, batch).available_minor, batches.repeats_of(caller, batch.batch_id)
     if output.is_json():
-        output.result(review=views.review_fields(found), available_minor=funds_minor, repeats=repeats)
+        output.result(review=bulk_views.review_fields(found), available_minor=funds_minor, repeats=repeats)
     if not output.is_json() or documents.is_interactive():
-        views.print_review(found, funds_minor, shown)
+        bulk_views.print_review(found, funds_minor, shown)
     if repeats:
-        click.echo(views.repeat_lines(batch, repeats))
+        click.echo(bulk_views.repeat_lines(batch, repeats))
     return found
 
 
@@ -187,12 +149,6 @@ def approve(
     The command shows the review, asks for confirmation and pays. The approver must not be the person who submitted the
     batch.
     """
-    from kibubu.bulk.v1 import bulk_pb2
-
-    from cluster.commands import bulk_views as views
-    from cluster.operations import documents
-    from kibubu_shared.admin import batches
-
     with caller_as(person) as caller:
         batch = batches.batch_of(caller, batch_id)
         if batch.state == bulk_pb2.BATCH_STATE_SUBMITTED:
@@ -201,9 +157,9 @@ def approve(
                 ask_to(f"approve {money(batch.currency, batch.total_minor)}")
         if pay_again is None:  # A script may pay the same wages every week, and cannot confirm that.
             pay_again = not (batch.corrects or documents.is_interactive())
-        views.print_batch(_decided(caller, batch, approve=True, refuse_repeats=not pay_again))
+        bulk_views.print_batch(_decided(caller, batch, approve=True, refuse_repeats=not pay_again))
         if run:
-            with repeatable_with(batch_id, has_begun=True, how=_how_to_go_on(batch_id)):
+            with repeatable_with(batch_id, has_begun=True, how=_resume_advice(batch_id)):
                 _run(caller, batch_id)
 
 
@@ -215,24 +171,19 @@ def reject(batch_id: str, person: str, *, yes: bool) -> None:
     """Reject a batch.
 
     A rejection is permanent. Submit the correct rows again as a new batch."""
-    from cluster.commands import bulk_views as views
-    from kibubu_shared.admin import batches
-
     with caller_as(person) as caller:
         batch = batches.batch_of(caller, batch_id)
-        confirm_at_terminal(f"This permanently rejects {views.batch_text(batch)}.", yes=yes)
-        views.print_batch(_decided(caller, batch, approve=False))
+        confirm_at_terminal(f"This permanently rejects {bulk_views.batch_text(batch)}.", yes=yes)
+        bulk_views.print_batch(_decided(caller, batch, approve=False))
 
 
-def _decided(caller: Caller, batch: bulk_pb2.Batch, *, approve: bool, refuse_repeats: bool = False) -> bulk_pb2.Batch:
-    from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
-
-    from kibubu_shared.admin import batches
-
+def _decided(
+    caller: calls.Caller, batch: bulk_pb2.Batch, *, approve: bool, refuse_repeats: bool = False
+) -> bulk_pb2.Batch:
     request = bulk_pb2.DecideBatchRequest(
         batch_id=batch.batch_id, approve=approve, digest=batch.digest, refuse_repeats=refuse_repeats
     )
-    answer = caller.leader(lambda c: bulk_pb2_grpc.BulkServiceStub(c).DecideBatch, request)
+    answer: bulk_pb2.DecideBatchResponse = calls.ask_leader(caller, request)
     batches.check(answer.status)
     return answer.batch
 
@@ -249,25 +200,19 @@ def _decided(caller: Caller, batch: bulk_pb2.Batch, *, approve: bool, refuse_rep
 @YES
 def resume(batch_id: str, person: str, *, every: bool, yes: bool) -> None:
     """Pay the unpaid rows of a batch, including refused ones. This is safe to repeat: each row is paid once."""
-    from cluster.commands import bulk_views as views
-    from kibubu_shared.admin import batches
-
     risk = " With --all, whoever is also in a later batch may be paid twice." if every else ""
     with caller_as(person) as caller:
         batch = batches.batch_of(caller, batch_id)
-        confirm_at_terminal(f"This pays the unpaid rows of {views.batch_text(batch)}.{risk}", yes=yes)
-        with repeatable_with(batch_id, how=_how_to_go_on(batch_id)):
+        confirm_at_terminal(f"This pays the unpaid rows of {bulk_views.batch_text(batch)}.{risk}", yes=yes)
+        with repeatable_with(batch_id, how=_resume_advice(batch_id)):
             _run(caller, batch_id, every=every)
 
 
-def _how_to_go_on(batch_id: str) -> str:
+def _resume_advice(batch_id: str) -> str:
     return f"to continue: {command_name()} bulk resume {batch_id}"
 
 
-def _run(caller: Caller, batch_id: str, *, every: bool = False) -> None:
-    from cluster.commands import bulk_views as views
-    from kibubu_shared.admin import batches
-
+def _run(caller: calls.Caller, batch_id: str, *, every: bool = False) -> None:
     batch = batches.batch_of(caller, batch_id)
     left_out = {} if every else batches.submitted_again(caller, batch)
     for row, later in sorted(left_out.items())[:LEFT_OUT_SHOWN_MAX]:
@@ -277,8 +222,8 @@ def _run(caller: Caller, batch_id: str, *, every: bool = False) -> None:
         try:
             tally = batches.run(caller, batch, lambda so_far: bar.advance(so_far.rows - bar.done), left_out)
         except batches.BatchStoppedError as error:
-            raise CommandError(f"{error}\n  {_how_to_go_on(batch_id)}", id=batch_id) from error
-    views.print_tally(batch, tally)
+            raise CommandError(f"{error}\n  {_resume_advice(batch_id)}", id=batch_id) from error
+    bulk_views.print_tally(batch, tally)
 
 
 @bulk.command()
@@ -286,37 +231,30 @@ def _run(caller: Caller, batch_id: str, *, every: bool = False) -> None:
 @_SHOWN
 @click.option(
     "--errors",
-    type=_NEW_FILE,
+    type=FILE,
     help="Write the refused rows to this CSV, to correct and submit. Each is still paid only once.",
 )
-@click.option(
-    "--unpaid", type=_NEW_FILE, help="Write the refused rows as a plain CSV, which is not linked to this batch."
-)
+@click.option("--unpaid", type=FILE, help="Write the refused rows as a plain CSV, which is not linked to this batch.")
 def show(batch_id: str, shown: int, errors: Path | None, unpaid: Path | None) -> None:
     """Show a batch, its progress and the result of each row."""
-    from kibubu.bulk.v1 import bulk_pb2
-
-    from cluster.commands import bulk_views as views
-    from kibubu_shared.admin import batches
-
     with caller_as(OPERATOR) as caller:
         batch = batches.batch_of(caller, batch_id)
         rows = list(batches.outcomes(caller, batch, with_prospects=batch.state == bulk_pb2.BATCH_STATE_SUBMITTED))
-        views.print_batch(batch)
+        bulk_views.print_batch(batch)
         tally = batches.BatchProgress()
         for one in rows:
             tally.add(one)
-        views.print_tally(batch, tally)
+        bulk_views.print_tally(batch, tally)
         if output.is_json():
-            output.result(rows=[views.row_fields(one) for one in rows])
+            output.result(rows=[bulk_views.row_fields(one) for one in rows])
         else:
-            views.print_rows(batch, rows[:shown])
+            bulk_views.print_rows(batch, rows[:shown])
         refused = [one for one in rows if batches.is_refused(one)]  # Rows not tried yet are left to `resume`.
         if errors is not None:
-            views.write_errors(errors, batch, refused)
+            bulk_views.write_errors(errors, batch, refused)
             output.result(f"{len(refused):,} rows in {errors}", errors_file=errors)
         if unpaid is not None:
-            views.write_unpaid(unpaid, batch, refused)
+            bulk_views.write_unpaid(unpaid, batch, refused)
             output.result(f"{len(refused):,} rows in {unpaid}", unpaid_file=unpaid)
             click.echo("  (do not resume this batch once the corrected one is approved)")
 
@@ -324,9 +262,6 @@ def show(batch_id: str, shown: int, errors: Path | None, unpaid: Path | None) ->
 @bulk.command("list")
 def list_batches() -> None:
     """List all batches by ID."""
-    from cluster.commands import bulk_views as views
-    from kibubu_shared.admin import batches
-
     with caller_as(OPERATOR) as caller:
         found = list(batches.all_batches(caller))
     lines = [
@@ -334,4 +269,5 @@ def list_batches() -> None:
          one.maker, one.checker)
         for one in found
     ]  # fmt: skip
-    output.result(views.table_of(("batch", "rows", "total", "from", "state", "maker", "checker"), lines), batches=found)
+    titles = "batch", "rows", "total", "from", "state", "maker", "checker"
+    output.result(bulk_views.table_of(titles, lines), batches=found)

@@ -7,6 +7,7 @@ from typing import Any
 import click
 
 from cluster import confirmation, output
+from cluster.commands.lazy import config_files, credentials, edges
 from cluster.commands.shared_options import AS, alias, caller_as, cluster_errors
 from cluster.environment import existing_layout
 from kibubu_shared.admin.layout import OPERATOR
@@ -26,7 +27,6 @@ def certificate() -> None:
 @AS
 def revoke(name: str, person: str, *, replace: bool, yes: bool) -> None:
     """Revoke a certificate, such as edge/edge or analyst/amina. Every node refuses it from now on."""
-    from cluster.operations import credentials
     from kibubu_shared.admin.access.certificates import SERVER_ROLES, tls_paths
 
     with caller_as(person) as caller:
@@ -39,11 +39,9 @@ def revoke(name: str, person: str, *, replace: bool, yes: bool) -> None:
             raise click.ClickException(
                 f"{name}: the cluster needs this certificate; pass --replace to issue a new one first"
             )
-        gap = (
-            (f"\nIts holder cannot connect until it has the new certificate: {_TO_THE_HOSTS}.")
-            if replace and not layout.is_local
-            else ""
-        )
+        gap = ""
+        if replace and not layout.is_local:
+            gap = f"\nIts holder cannot connect until it has the new certificate: {_TO_THE_HOSTS}."
         confirmation.confirm_at_terminal(f"This revokes the certificate of {name} on every node.{gap}", yes=yes)
         paths = tls_paths(layout.certificates, role, own)
         since = credentials.replace_certificate(paths, role, own) if replace else credentials.revocation_cutoff(paths)
@@ -54,8 +52,6 @@ def revoke(name: str, person: str, *, replace: bool, yes: bool) -> None:
 @certificate.command(short_help="Renew the CA's and all processes' certificates.")
 def renew() -> None:
     """Extend the validity of the certificate authority (CA) and of all processes' certificates, without downtime."""
-    from cluster.setup import edges
-    from cluster.setup.config_files import CERTIFIED
     from kibubu_shared.admin.access.certificates import ensure_certificates, renew_authority
 
     with cluster_errors():
@@ -64,7 +60,7 @@ def renew() -> None:
         ends = renew_authority(folder)
         wanted = list(layout.certified)
         if layout.is_local:
-            wanted = [*CERTIFIED, *edges.api_edge_identities(layout), *edges.simulator_identities(layout)]
+            wanted = [*config_files.CERTIFIED, *edges.api_edge_identities(layout), *edges.simulator_identities(layout)]
         made = ensure_certificates(folder, wanted)
     lines = [
         f"the certificate authority expires on {ends:%Y-%m-%d}; renewed: "

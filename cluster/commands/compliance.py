@@ -3,48 +3,47 @@
 from __future__ import annotations
 
 import getpass
-from collections.abc import Callable
-from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from cluster import output
-from cluster.commands.console import CONSOLE_CONFIG, call_console
-from cluster.commands.shared_options import AS, IN_CURRENCY, SECRET, SECRET_HELP, caller_as
+from cluster.commands.console import CONFIG_HELP, CONSOLE_CONFIG, call_console
+from cluster.commands.lazy import calls, personal_data, personal_data_pb2, proposals
+from cluster.commands.shared_options import (
+    AS,
+    EXISTING_FILE,
+    FILE,
+    IN_CURRENCY,
+    SECRET,
+    SECRET_HELP,
+    caller_as,
+    combined,
+)
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.errors import CommandError
 
-if TYPE_CHECKING:
-    from kibubu.customers.v1.personal_data_pb2 import Person
+_IDENTIFYING = combined(
+    click.argument("account", required=False),
+    click.option(
+        "--id-number", type=SECRET, help=f"Find the person by ID number, instead of by ACCOUNT. {SECRET_HELP}"
+    ),
+    click.option("--id-kind", default="", help="The kind of that document. The default is the usual kind."),
+    IN_CURRENCY,
+)
 
 
-def _identifying(command: Callable[..., None]) -> Callable[..., None]:
-    for parameter in (
-        IN_CURRENCY,
-        click.option("--id-kind", default="", help="The kind of that document. The default is the usual kind."),
-        click.option(
-            "--id-number", type=SECRET, help=f"Find the person by ID number, instead of by ACCOUNT. {SECRET_HELP}"
-        ),
-        click.argument("account", required=False),
-    ):
-        command = parameter(command)
-    return command
-
-
-def _person(account: str | None, id_number: str | None, id_kind: str, currency: str) -> Person:
-    from kibubu.customers.v1.personal_data_pb2 import Person
-
+def _person(account: str | None, id_number: str | None, id_kind: str, currency: str) -> personal_data_pb2.Person:
     if bool(account) == bool(id_number):
         raise click.UsageError("Give either ACCOUNT or --id-number.")
     if not account:
-        return Person(id_number=id_number or "", id_kind=id_kind, currency=currency)
+        return personal_data_pb2.Person(id_number=id_number or "", id_kind=id_kind, currency=currency)
     if not account.startswith("#"):
-        return Person(msisdn=account.removeprefix("msisdn:"), currency=currency)
+        return personal_data_pb2.Person(msisdn=account.removeprefix("msisdn:"), currency=currency)
     if not (account[1:].isascii() and account[1:].isdecimal() and len(account) < 20 and int(account[1:])):
         raise click.UsageError("ACCOUNT: an account number is 1 to 18 digits after the #.")
-    return Person(account_number=int(account[1:]))
+    return personal_data_pb2.Person(account_number=int(account[1:]))
 
 
 @click.group()
@@ -57,15 +56,12 @@ def customer() -> None:
 
 
 @customer.command()
-@_identifying
+@_IDENTIFYING
 @click.option(
-    "--file", type=click.Path(dir_okay=False, path_type=Path),
+    "--file", type=FILE,
     help="Write the export to this new file: as JSON if its name ends in .json, and otherwise as text.",
 )  # fmt: skip
-@click.option(
-    "--console-config", type=click.Path(dir_okay=False, path_type=Path),
-    help="The console's configuration file. The default is this host's, or else the local cluster's.",
-)  # fmt: skip
+@click.option("--console-config", type=FILE, help=CONFIG_HELP)
 @click.option(
     "--without-console", is_flag=True, help="Leave out the notes and SMS records, which the console supplies."
 )
@@ -77,8 +73,6 @@ def export(
 
     The export is recorded in the audit log. Read the notes before you pass it on, because staff wrote them freely.
     """
-    from cluster.commands.console import call_console
-    from cluster.operations import personal_data
 
     def from_console(accounts: list[int]) -> dict[str, Any]:
         try:
@@ -102,7 +96,7 @@ def export(
 
 
 @customer.command()
-@_identifying
+@_IDENTIFYING
 @click.option("--dry-run", is_flag=True, help="Check whether the data may be erased, but propose nothing.")
 @AS
 @YES
@@ -112,15 +106,13 @@ def erase(person: str, *, dry_run: bool, yes: bool, **wanted: Any) -> None:
     Another operator must approve the proposal. All of the person's accounts must be closed, and the retention period
     in the document `customers` must have ended. An erasure cannot be undone, not even by restoring a backup.
     """
-    from cluster.operations import personal_data, proposals
-
-    request = _person(**wanted)
+    request = personal_data_pb2.ProposeErasureRequest(person=_person(**wanted), validate_only=True)
     with caller_as(person) as caller:
-        answer = personal_data.propose_erasure(caller, request, validate_only=True)
+        answer = calls.ask_leader(caller, request)
         what = f"Erasing the personal data of {personal_data.whose(answer.account_numbers)}"
         if not dry_run:
             confirm_at_terminal(f"{what} cannot be undone once it is approved.", yes=yes)
-            answer = personal_data.propose_erasure(caller, request, validate_only=False)
+            answer = calls.ask_leader(caller, personal_data_pb2.ProposeErasureRequest(person=request.person))
     output.result(
         f"{what} is allowed. Nothing was proposed." if dry_run else proposals.pending_report(what, answer.proposal_id),
         account_numbers=answer.account_numbers, similar_accounts=answer.similar_accounts,
@@ -130,7 +122,7 @@ def erase(person: str, *, dry_run: bool, yes: bool, **wanted: Any) -> None:
 
 
 @customer.command("legal-hold")
-@_identifying
+@_IDENTIFYING
 @click.option("--reference", required=True, help="Identifies the matter, such as a case number. Use no names.")
 @click.option("--release", is_flag=True, help="Propose to release this hold. Another operator must approve.")
 @AS
@@ -139,15 +131,14 @@ def legal_hold(reference: str, person: str, *, release: bool, **wanted: Any) -> 
 
     The hold takes effect at once, also for an erasure that awaits approval. It does not affect payments.
     """
-    from cluster.operations import personal_data, proposals
-
     request = _person(**wanted)
     with caller_as(person) as caller:
         if release:
-            proposal_id = personal_data.propose_release(caller, request, reference)
+            releasing = personal_data_pb2.ProposeLegalHoldReleaseRequest(person=request, reference=reference)
+            proposal_id = calls.ask_leader(caller, releasing).proposal_id
             output.result(proposals.pending_report(f"Releasing the legal hold {reference}", proposal_id))
             return
-        answer = personal_data.place_hold(caller, request, reference)
+        answer = calls.ask_leader(caller, personal_data_pb2.PlaceLegalHoldRequest(person=request, reference=reference))
     output.result(
         f"Legal holds on {personal_data.whose(answer.account_numbers)}: {', '.join(answer.references)}",
         account_numbers=answer.account_numbers, similar_accounts=answer.similar_accounts, references=answer.references,
@@ -162,7 +153,7 @@ def sanctions() -> None:
 
 
 @sanctions.command("import", short_help="Replace one sanctions list.")
-@click.argument("files", nargs=-1, required=True, type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.argument("files", nargs=-1, required=True, type=EXISTING_FILE)
 @click.option("--list", "name", default="", help="The list's name, such as KE. The default is UN or OFAC.")
 @click.option(
     "--allow-removals", is_flag=True, help="Accept a file that is older or much shorter than the list in use."
@@ -208,4 +199,4 @@ def sanctions_status(config: Path | None) -> None:
 
 
 def _time(time_ns: int) -> str:
-    return f"{datetime.fromtimestamp(time_ns / 1e9, UTC):%Y-%m-%d %H:%M} UTC"
+    return f"{output.utc(time_ns, output.TO_MINUTE)} UTC"

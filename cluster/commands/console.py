@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import json
+import os
 import sys
 from collections.abc import Sequence
-from datetime import UTC, datetime
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
 import click
 
 from cluster import output
-from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as, cluster_errors
+from cluster.commands.api_keys import daily_limit, key_account
+from cluster.commands.lazy import console_users, credentials, keys_pb2, plan_state, proposals
+from cluster.commands.shared_options import AS, FILE, IN_CURRENCY, caller_as, cluster_errors, number_option, utc_ns
 from cluster.confirmation import YES, confirm, confirm_at_terminal
 from cluster.environment import existing_layout
 from cluster.errors import CommandError
@@ -21,15 +24,20 @@ from kibubu_shared.admin.vocabulary import CONSOLE_ROLES, INVITATION_DAYS, RIGHT
 
 _HOST_CONFIG = Path("/etc/kibubu/review/config.toml")
 _LOCKED = "Nobody can log in until you run `kibubu console confirm-users`."
-_FILE = click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
-CONSOLE_CONFIG = click.option(
-    "--config",
-    type=click.Path(dir_okay=False, path_type=Path),
-    help="The console's configuration file. The default is this host's, or else the local cluster's.",
-)
+_FILE = click.argument("file", type=FILE)
+CONFIG_HELP = "The console's configuration file. The default is this host's, or else the local cluster's."
+CONSOLE_CONFIG = click.option("--config", type=FILE, help=CONFIG_HELP)
 
 
-@click.command("backup", short_help="Copy the console's records into a file.")
+@click.group()
+def console() -> None:
+    """Manage the users and the records of the web console.
+
+    Users are customer care, analysts, finance, operations, auditors, compliance officers and the staff of businesses.
+    """
+
+
+@console.command("backup", short_help="Copy the console's records into a file.")
 @_FILE
 @CONSOLE_CONFIG
 def backup_records(file: Path, config: Path | None) -> None:
@@ -38,7 +46,7 @@ def backup_records(file: Path, config: Path | None) -> None:
     output.result(f"Wrote {_describe(done['rows'])} to {file}.", file=file, **done)
 
 
-@click.command("import", short_help="Move a console.sqlite to PostgreSQL, or restore a backup.")
+@console.command("import", short_help="Move a console.sqlite to PostgreSQL, or restore a backup.")
 @_FILE
 @CONSOLE_CONFIG
 def import_records(file: Path, config: Path | None) -> None:
@@ -52,7 +60,7 @@ def import_records(file: Path, config: Path | None) -> None:
     output.result(f"{text} {_LOCKED}" if done["is_locked"] else text, **done)
 
 
-@click.command(short_help="Stop all sessions and logins until users are confirmed.")
+@console.command(short_help="Stop all sessions and logins until users are confirmed.")
 @CONSOLE_CONFIG
 @YES
 def lock(config: Path | None, *, yes: bool) -> None:
@@ -62,7 +70,7 @@ def lock(config: Path | None, *, yes: bool) -> None:
     output.result(_LOCKED, is_locked=True)
 
 
-@click.command("confirm-users", short_help="Approve the users of a restored console.")
+@console.command("confirm-users", short_help="Approve the users of a restored console.")
 @click.option("--disable", "names", multiple=True, metavar="NAME", help="A user who must stay out. Repeatable.")
 @CONSOLE_CONFIG
 @YES
@@ -74,14 +82,13 @@ def confirm_users(names: tuple[str, ...], config: Path | None, *, yes: bool) -> 
     words = ("confirm-users", *(f"--disable={name}" for name in names))
     if not yes:
         users = call_console(config, *words, "--dry-run")["users"]
-        confirm(
-            "\n".join(["These users will be able to log in:", *(f"{one:20} {users[one]}" for one in users)]), yes=False
-        )
+        lines = ["These users will be able to log in:", *(f"{one:20} {users[one]}" for one in users)]
+        confirm("\n".join(lines), yes=False)
     done = call_console(config, *words)
     output.result(f"Users who can log in: {len(done['users']):,}.", **done)
 
 
-@click.command(short_help="Check that the console's audit log is unchanged.")
+@console.command("verify-audit-log", short_help="Check that the console's audit log is unchanged.")
 @click.option(
     "--since",
     type=click.DateTime(["%Y-%m-%dT%H:%M:%SZ", "%Y-%m-%d"]),
@@ -91,12 +98,10 @@ def confirm_users(names: tuple[str, ...], config: Path | None, *, yes: bool) -> 
 @CONSOLE_CONFIG
 def verify_audit_log(since: datetime | None, config: Path | None) -> None:
     """Check the console's audit log against its hash chain and its anchors in the ledger."""
-    since_ns = int(since.replace(tzinfo=UTC).timestamp()) * 10**9 if since else 0
-    found = call_console(config, "verify", f"--since-ns={since_ns}")
+    found = call_console(config, "verify", f"--since-ns={utc_ns(since)}")
     if count := found["problem_count"]:
-        raise CommandError(
-            "\n".join([f"The audit log has been changed. Problems found: {count:,}.", *found["problems"]])
-        )
+        lines = [f"The audit log has been changed. Problems found: {count:,}.", *found["problems"]]
+        raise CommandError("\n".join(lines))
     output.result(
         f"The hash chain of all {found['entries']:,} entries is intact. "
         f"Anchors in the ledger confirm the first {found['anchored_entries']:,}.",
@@ -110,7 +115,6 @@ def _describe(rows: dict[str, int]) -> str:
 
 def call_console(config: Path | None, *words: str) -> dict[str, Any]:
     """Run an action of `console.maintenance`, and return its result. Raises CommandError."""
-    import os
     import subprocess
 
     from kibubu_shared.process.extras import lacking
@@ -128,21 +132,6 @@ def call_console(config: Path | None, *words: str) -> dict[str, Any]:
         raise CommandError(done.stderr.strip().rpartition("\n")[2] or f"it ended with code {done.returncode}")
     answer: dict[str, Any] = json.loads(done.stdout)
     return answer
-
-
-@click.group()
-def console() -> None:
-    """Manage the users and the records of the web console.
-
-    Users are customer care, analysts, finance, operations, auditors, compliance officers and the staff of businesses.
-    """
-
-
-console.add_command(backup_records)
-console.add_command(import_records)
-console.add_command(lock)
-console.add_command(confirm_users)
-console.add_command(verify_audit_log, "verify-audit-log")
 
 
 @console.command(short_help="Invite a user, or reset a user's login.")
@@ -166,13 +155,7 @@ console.add_command(verify_audit_log, "verify-audit-log")
     metavar="AMOUNT",
     help="With --role business: the user's daily limit, in --currency or as 5000/UGX. Repeatable.",
 )
-@click.option(
-    "--valid-days",
-    type=click.IntRange(1, 3_650),
-    default=INVITATION_DAYS,
-    show_default=True,
-    help="How long the invitation can be used.",
-)
+@number_option("--valid-days", within=(1, 3_650), default=INVITATION_DAYS, help="How long the invitation can be used.")
 @IN_CURRENCY
 @AS
 def invite(
@@ -190,22 +173,18 @@ def invite(
 
     The code is stored nowhere. Inviting an existing user again invalidates their password and second factor.
     """
-    from kibubu.business.v1.keys_pb2 import Key
-
-    from cluster.commands.api_keys import daily_limit, key_account
-    from cluster.operations import credentials, proposals
-    from kibubu_shared.admin.access.console_users import BUSINESS, ConsoleUserError, new_token
-
-    if (role == BUSINESS) != bool(business and accounts) or (role != BUSINESS and (business or accounts or rights)):
+    is_business = role == console_users.BUSINESS
+    if is_business != bool(business and accounts) or (not is_business and (business or accounts or rights)):
         raise click.UsageError("--business and --account go with --role business, which needs both")
-    if daily_limits and role != BUSINESS:
+    if daily_limits and not is_business:
         raise click.UsageError("--daily-max goes with --role business")
-    token, proposal_id = new_token(), ""
-    with cluster_errors(ConsoleUserError):
+    token, proposal_id = console_users.new_token(), ""
+    with cluster_errors(console_users.ConsoleUserError):
         layout = _layout()
-        if role == BUSINESS:
+        if is_business:
             granted = [credentials.KEY_RIGHTS[right] for right in {"read", *(rights or RIGHT_NAMES)}]
-            key = Key(business=business, accounts=[key_account(one, currency) for one in accounts], rights=granted)
+            key = keys_pb2.Key(business=business, rights=granted)
+            key.accounts.extend([key_account(one, currency) for one in accounts])
             key.daily_max_minor.update(daily_limit(one, currency) for one in daily_limits)
             with caller_as(person) as caller:
                 proposal_id = credentials.invite_to_business(layout, caller, name, token, key, valid_days=valid_days)
@@ -222,10 +201,7 @@ def invite(
 @YES
 def remove(name: str, person: str, *, yes: bool) -> None:
     """End the logins of NAME and revoke their certificate."""
-    from cluster.operations import credentials
-    from kibubu_shared.admin.access.console_users import ConsoleUserError
-
-    with caller_as(person, ConsoleUserError) as caller:
+    with caller_as(person, console_users.ConsoleUserError) as caller:
         layout = _layout()
         confirm_at_terminal(f"This ends the logins of {name} and revokes their certificate.", yes=yes)
         credentials.remove_user(layout, caller, name)
@@ -235,20 +211,20 @@ def remove(name: str, person: str, *, yes: bool) -> None:
 @console.command("people")
 def list_people() -> None:
     """List the users and their roles."""
-    from kibubu_shared.admin.access.console_users import ConsoleUserError, read_people
-
-    with cluster_errors(ConsoleUserError):
-        found = sorted(read_people(existing_layout().people_file).items())
+    with cluster_errors(console_users.ConsoleUserError):
+        found = sorted(console_users.read_people(existing_layout().people_file).items())
     rows = [{"name": name, "role": one.role, "business": one.business, "is_demo": one.is_demo} for name, one in found]
     lines = [f"{name:20} {one.role} {one.business}".strip() + " (demo)" * one.is_demo for name, one in found]
     output.result("\n".join(lines) or "nobody", people=rows)
 
 
 def _layout() -> Layout:
-    from cluster.host.plan_state import INSTALL_BUNDLES_HINT, require_plan_folder
+    return check_user_files(existing_layout())
 
-    layout = existing_layout()
-    require_plan_folder(layout)
+
+def check_user_files(layout: Layout) -> Layout:
+    """Raise unless the console's users can be changed from here, and say how a change reaches a remote console."""
+    plan_state.require_plan_folder(layout)
     if not layout.is_local:
-        click.echo(f"to apply this change to the console, {INSTALL_BUNDLES_HINT}", err=True)
+        click.echo(f"to apply this change to the console, {plan_state.INSTALL_BUNDLES_HINT}", err=True)
     return layout

@@ -3,32 +3,34 @@
 from __future__ import annotations
 
 import re
-from datetime import UTC, datetime
+from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from cluster import output
-from cluster.commands.shared_options import AS, AUTHOR, IN_CURRENCY, caller_as, table_format_options
+from cluster.commands.imports import table_format_options
+from cluster.commands.lazy import calls, config_pb2, documents, initial_data, proposals
+from cluster.commands.shared_options import AS, AUTHOR, EXISTING_FILE, IN_CURRENCY, caller_as, combined, utc_ns
 from cluster.errors import refused
 from cluster.output import fields_of
 from kibubu_client.currencies import CURRENCIES, Currency
+from kibubu_client.errors import KibubuError
 from kibubu_client.taxes import fee_text
 from kibubu_shared.admin import money
+from kibubu_shared.admin.ids import new_id
 from kibubu_shared.admin.layout import OPERATOR
 from kibubu_shared.admin.money import AmountError, parse_amount_minor
 from kibubu_shared.admin.vocabulary import COMMAND_DONE, COMMAND_WAITS, AccountKind
+from kibubu_shared.tables.problems import TableError
 
 if TYPE_CHECKING:
-    from kibubu.config.v1 import config_pb2
     from rich.table import Table
 
-    from kibubu_shared.admin.calls import Caller
     from kibubu_shared.tables.table import ReadOptions
 
 _DAY = click.DateTime(["%Y-%m-%d", "%Y-%m-%dT%H:%M:%S"])
-_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _AT = click.option("--at", "at", type=_DAY, help="Use the tariff in force at this time (UTC), such as 2027-01-01.")
 YES = click.option("--yes", is_flag=True, help="Show the changes without asking for confirmation.")
 ACCEPT_UNUSUAL = click.option(
@@ -38,22 +40,13 @@ ACCEPT_UNUSUAL = click.option(
 )  # fmt: skip
 
 
-def _ask(caller: Caller, request: Any) -> Any:
-    from kibubu_shared.admin.calls import ask_leader
-
-    return ask_leader(caller, request)
+_PUT_OPTIONS = combined(AUTHOR, AS, YES, ACCEPT_UNUSUAL, table_format_options)
 
 
 def _put(
     kind: str, key: str, file: Path, saved: ReadOptions, author: str, person: str, *, yes: bool, accept_unusual: bool
 ) -> None:
-    from kibubu.config.v1 import config_pb2
-
-    from cluster.operations import documents, proposals
-    from kibubu_client.errors import KibubuError
-    from kibubu_shared.admin.ids import new_id
     from kibubu_shared.admin.tables.documents import read_document
-    from kibubu_shared.tables.problems import TableError
 
     with caller_as(person, TableError) as caller:
         brought = read_document(kind, file, saved)
@@ -64,7 +57,7 @@ def _put(
         try:
             if yes or documents.is_interactive():
                 documents.confirm_preview(caller, request, yes=yes)
-            answer = _ask(caller, request)
+            answer = calls.ask_leader(caller, request)
         except KibubuError as error:
             raise click.ClickException(brought.with_lines(str(error))) from error
     if author and answer.author not in ("", author):
@@ -79,29 +72,21 @@ def _put(
     output.result(documents.result_line(kind, answer), kind=kind, **fields_of(answer))
 
 
-def _time_ns(at: datetime | None) -> int:
-    return int(at.replace(tzinfo=UTC).timestamp()) * 1_000_000_000 if at else 0
-
-
 @click.group()
 def tariff() -> None:
     """Load, show and quote tariffs."""
 
 
 @tariff.command(short_help="Load a tariff from a file.")
-@click.argument("file", type=_FILE)
-@AUTHOR
-@AS
-@YES
-@ACCEPT_UNUSUAL
-@table_format_options
-def load(file: Path, saved: ReadOptions, author: str, person: str, *, yes: bool, accept_unusual: bool) -> None:
+@click.argument("file", type=EXISTING_FILE)
+@_PUT_OPTIONS
+def load(**options: Any) -> None:
     """Load the tariff in FILE (TOML or a table).
 
     It takes effect on its effective_date; until then the old one applies. Open the account of a new tax first, with
     `kibubu tariff open-tax`.
     """
-    _put("tariff", "", file, saved, author, person, yes=yes, accept_unusual=accept_unusual)
+    _put("tariff", "", **options)
 
 
 @tariff.command("open-tax")
@@ -114,16 +99,14 @@ def open_tax(account: str, name: str, currency: str, person: str) -> None:
 
     ACCOUNT is the tax's account in the tariff, such as tax-vat. NAME appears in the books.
     """
-    from cluster.setup.initial_data import FirstAccount, SeedError, create_accounts, look_up
-
     handle, ledger = f"{currency}/{account}", CURRENCIES[currency].number
-    with caller_as(person, SeedError) as caller:
+    with caller_as(person, initial_data.SeedError) as caller:
         if not re.fullmatch("tax-[a-z0-9-]{1,20}", account):
             raise click.BadParameter('must be "tax-" and 1 to 20 of a-z, 0-9 and -', param_hint="ACCOUNT")
-        number = look_up(caller, [("system", handle)], ledger)[0].account_number
+        number = initial_data.look_up(caller, [("system", handle)], ledger)[0].account_number
         if is_new := not number:
-            wanted = FirstAccount(name, "system", handle, AccountKind.EXCISE_DUTY, ledger=ledger)
-            number = create_accounts(caller, [wanted])[handle]
+            wanted = initial_data.FirstAccount(name, "system", handle, AccountKind.EXCISE_DUTY, ledger=ledger)
+            number = initial_data.create_accounts(caller, [wanted])[handle]
     text = f"Opened {name} (system:{handle})" if is_new else f"system:{handle} exists already, and was not changed"
     output.result(text, status="ok", currency=currency, account_number=number)
 
@@ -133,17 +116,13 @@ def open_tax(account: str, name: str, currency: str, person: str) -> None:
 @_AT
 def show_tariff(currency: str, at: datetime | None) -> None:
     """Show the fee of each kind of payment."""
-    from kibubu.config.v1 import config_pb2
-
     with caller_as(OPERATOR) as caller:
-        found = _ask(caller, config_pb2.GetTariffRequest(currency=currency, time_ns=_time_ns(at)))
+        found = calls.ask_leader(caller, config_pb2.GetTariffRequest(currency=currency, time_ns=utc_ns(at)))
     if not found.found:
         raise click.ClickException(f"no tariff in {currency} is in force at that time")
     excise = "" if found.taxes else f", excise {found.excise_percent} %"
-    output.result(
-        f"{found.name}, {found.tariff_version}{excise}: {found.source}",
-        **fields_of(found, "found") | {"currency": currency},
-    )
+    title = f"{found.name}, {found.tariff_version}{excise}: {found.source}"
+    output.result(title, **fields_of(found, "found") | {"currency": currency})
     for tax in found.taxes:
         output.result(_tax_line(tax, CURRENCIES[currency]))
     for priced in found.tables:
@@ -190,29 +169,20 @@ def quote(kind: str, amount: str, currency: str, at: datetime | None) -> None:
 
     KIND is the kind of payment, such as send_money, pay_bill or cash_out.
     """
-    from kibubu.config.v1 import config_pb2
-
     money = CURRENCIES[currency]
     try:
         amount_minor = parse_amount_minor(amount, money)
     except AmountError as error:
         raise click.ClickException(f"AMOUNT: {error}") from error
-    request = config_pb2.QuoteTariffRequest(
-        kind=kind, currency=currency, amount_minor=amount_minor, time_ns=_time_ns(at)
-    )
+    request = config_pb2.QuoteTariffRequest(kind=kind, currency=currency, amount_minor=amount_minor, time_ns=utc_ns(at))
     with caller_as(OPERATOR) as caller:
-        found = _ask(caller, request)
+        found = calls.ask_leader(caller, request)
     if not found.found:
         raise click.ClickException(
             f"{kind} of {currency} {amount}: the tariff has no price for this payment at that time"
         )
-    output.result(
-        f"{kind} of {currency} {money.plain(amount_minor)} by tariff {found.tariff_version}:",
-        kind=kind,
-        currency=currency,
-        amount_minor=amount_minor,
-        **fields_of(found, "found"),
-    )
+    title = f"{kind} of {currency} {money.plain(amount_minor)} by tariff {found.tariff_version}:"
+    output.result(title, kind=kind, currency=currency, amount_minor=amount_minor, **fields_of(found, "found"))
     for party, fee_minor, excise_minor, taxes in (
         ("payer", found.payer_fee_minor, found.payer_excise_minor, found.taxes),
         ("payee", found.payee_fee_minor, found.payee_excise_minor, found.payee_taxes),
@@ -232,20 +202,14 @@ def document() -> None:
 
 @document.command()
 @click.argument("kind")
-@click.argument("file", type=_FILE)
+@click.argument("file", type=EXISTING_FILE)
 @click.option("--key", default="", help="The document's key, if the file does not determine it.")
-@AUTHOR
-@AS
-@YES
-@ACCEPT_UNUSUAL
-@table_format_options
-def put(
-    kind: str, file: Path, saved: ReadOptions, key: str, author: str, person: str, *, yes: bool, accept_unusual: bool
-) -> None:
+@_PUT_OPTIONS
+def put(**options: Any) -> None:
     """Store or propose a new version of a document.
 
     The new version comes from FILE, and older versions stay. Where maker-checker applies, it is proposed."""
-    _put(kind, key, file, saved, author, person, yes=yes, accept_unusual=accept_unusual)
+    _put(**options)
 
 
 @document.command("show")
@@ -254,11 +218,9 @@ def put(
 @click.option("--version", type=click.IntRange(1), default=None, help="Print this version instead of the current one.")
 def show_document(kind: str, key: str, version: int | None) -> None:
     """Print a document."""
-    from kibubu.config.v1 import config_pb2
-
     request = config_pb2.GetDocumentRequest(kind=kind, key=key, version=version or 0)
     with caller_as(OPERATOR) as caller:
-        found = _ask(caller, request)
+        found = calls.ask_leader(caller, request)
     if not found.found:
         raise click.ClickException(f"there is no {kind} {key}" + (f" version {version}" if version else ""))
     body = found.document.body.decode(errors="replace")
@@ -275,21 +237,14 @@ def list_documents(kind: str, key: str) -> None:
 
     This lists the current documents of KIND or, with KEY, all versions of one document.
     """
-    from kibubu.config.v1 import config_pb2
     from rich.table import Table
 
     table = Table(title=f"{kind} {key}".strip(), title_justify="left")
     for title in ("key", "version", "bytes", "position", "since (UTC)", "author"):
         table.add_column(title, justify="right" if title in ("version", "bytes", "position") else "left")
-    token, first, documents = "", True, []
     with caller_as(OPERATOR) as caller:
-        while first or token:
-            request = config_pb2.ListDocumentsRequest(kind=kind, key=key, page_token=token)
-            page = _ask(caller, request)
-            for one in page.documents:
-                documents.append(fields_of(one, "body"))
-                since = datetime.fromtimestamp(one.timestamp_ns // 1_000_000_000, UTC)
-                cells = (one.version, one.body_bytes, one.position)
-                table.add_row(one.key, *map(str, cells), f"{since:%Y-%m-%d %H:%M:%S}", one.author)
-            token, first = page.next_page_token, False
-    output.result(table, documents=documents)
+        found = list(calls.all_items(caller, config_pb2.ListDocumentsRequest(kind=kind, key=key), "documents"))
+    for one in found:
+        cells = (one.version, one.body_bytes, one.position)
+        table.add_row(one.key, *map(str, cells), output.utc(one.timestamp_ns), one.author)
+    output.result(table, documents=[fields_of(one, "body") for one in found])

@@ -15,12 +15,14 @@ import click
 
 from cluster import output
 from cluster.commands.certificate import issue
-from cluster.commands.shared_options import cluster_errors, usual_caller
+from cluster.commands.lazy import books, calls, certificates
+from cluster.commands.shared_options import EXISTING_FILE, FILE, cluster_errors, number_option, usual_caller
 from cluster.environment import existing_layout
 from cluster.errors import CommandError
 from cluster.output import fields_of
 from kibubu_client.currencies import currency_of_ledger
 from kibubu_shared.admin import progress
+from kibubu_shared.admin.layout import Layout
 
 if TYPE_CHECKING:
     from kibubu.feed.v1.feed_pb2 import Event
@@ -29,13 +31,14 @@ if TYPE_CHECKING:
     from cluster.publishing.broker import Broker, Connection, Outage
     from cluster.publishing.publisher import PublisherMetrics, Task
     from kibubu_client import TlsFiles
-    from kibubu_shared.admin.layout import Layout
+
 
 _SERVER = re.compile(r"(?:[0-9A-Za-z_.-]+|\[[0-9A-Fa-f:]+\]):([0-9]{1,5})")
 _TOPIC = re.compile(r"(?=.{1,200}\Z)[0-9A-Za-z_-]+(\.[0-9A-Za-z_-]+)*")
-_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,19}")
 _AUDITOR = "auditor"
+NAMES_CACHED_MAX = 10_000
+_NameOf = Callable[[int], str] | None
 
 
 def _checked_name(context: click.Context, parameter: click.Parameter, name: str | None) -> str | None:
@@ -62,7 +65,7 @@ def certificate(name: str) -> None:
     "--topic", default="kibubu.events", show_default=True, help="The Kafka topic, or the prefix of the NATS subjects."
 )
 @click.option(
-    "--state", "state_file", required=True, type=click.Path(dir_okay=False, path_type=Path),
+    "--state", "state_file", required=True, type=FILE,
     help="The file in which the publisher keeps its place in the feed.",
 )  # fmt: skip
 @click.option(
@@ -80,11 +83,15 @@ def certificate(name: str) -> None:
 )  # fmt: skip
 @click.option("--metrics", "metrics_address", metavar="HOST:PORT", help="Serve Prometheus metrics at this address.")
 @click.option("--tls", is_flag=True, help="Connect with TLS. The next three options imply it.")
-@click.option("--ca-file", type=_FILE, help="The broker's certificate authority, if the system does not trust it.")
-@click.option("--cert-file", type=_FILE, help="The client certificate, if the broker requires one.")
-@click.option("--key-file", type=_FILE, help="The private key of the client certificate.")
+@click.option(
+    "--ca-file", type=EXISTING_FILE, help="The broker's certificate authority, if the system does not trust it."
+)
+@click.option("--cert-file", type=EXISTING_FILE, help="The client certificate, if the broker requires one.")
+@click.option("--key-file", type=EXISTING_FILE, help="The private key of the client certificate.")
 @click.option("--user", default="", help="The user name at the broker.")
-@click.option("--password-file", type=_FILE, help="The file with the password or, without --user, a NATS token.")
+@click.option(
+    "--password-file", type=EXISTING_FILE, help="The file with the password or, without --user, a NATS token."
+)
 @click.option(
     "--sasl-mechanism", type=click.Choice(["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN"]), default="SCRAM-SHA-512",
     show_default=True, help="How Kafka checks the password.",
@@ -104,11 +111,10 @@ def publish(
 
     from cluster.publishing.broker import Outage, PublishingError
     from cluster.publishing.publisher import PublisherMetrics, Task
-    from kibubu_client import KibubuError
     from kibubu_shared.process.config import ConfigError
     from kibubu_shared.process.logs import begin_log
 
-    with cluster_errors(KibubuError, PublishingError, ConfigError), contextlib.suppress(KeyboardInterrupt):
+    with cluster_errors(PublishingError, ConfigError), contextlib.suppress(KeyboardInterrupt):
         layout = existing_layout()
         kind, connection = _connection(**broker_options)
         task = Task(state_file, f"{kind}:{connection.topic}", first_position, transfers, personal_data, once)
@@ -124,10 +130,8 @@ def publish(
 
 def _own_certificate(layout: Layout, auditor: str | None) -> TlsFiles:
     from kibubu_client import TlsFiles
-    from kibubu_shared.admin.access.certificates import tls_paths
-    from kibubu_shared.admin.calls import operator_tls
 
-    paths = operator_tls(layout) if auditor is None else tls_paths(layout.certificates, _AUDITOR, auditor)
+    paths = certificates.tls_paths(layout.certificates, _AUDITOR, auditor) if auditor else calls.operator_tls(layout)
     if auditor and (missing := [path for path in (paths.cert, paths.key) if not path.exists()]):
         raise CommandError(f"--auditor: {missing[0]} is missing; `kibubu feed certificate {auditor}` creates it")
     return TlsFiles(paths.ca, paths.cert, paths.key)
@@ -206,19 +210,8 @@ async def _publish(layout: Layout, tls: TlsFiles, broker: Broker, task: Task, me
         await broker.close()
 
 
-NAMES_CACHED_MAX = 10_000
-_NameOf = Callable[[int], str] | None
-
-
-@click.group(invoke_without_command=True)
-@click.option(
-    "--from",
-    "position",
-    type=click.IntRange(min=1),
-    default=1,
-    show_default=True,
-    help="The first log position to print.",
-)
+@click.group(invoke_without_command=True, commands=[certificate, publish])
+@number_option("--from", "position", within=(1, None), default=1, help="The first log position to print.")
 @click.option("--follow", is_flag=True, help="Keep printing new events until Ctrl-C.")
 @click.option(
     "--payments/--transfers",
@@ -242,20 +235,13 @@ def feed(position: int, *, follow: bool, payments: bool, names: bool | None) -> 
         raise click.UsageError(f"options of `{context.invoked_subcommand}` must come after it")
 
 
-feed.add_command(certificate)
-feed.add_command(publish)
-
-
 def _print(position: int, *, follow: bool, payments: bool, names: bool | None) -> None:
     import asyncio
-
-    from kibubu_client import KibubuError
-    from kibubu_shared.admin.reports import books
 
     output.begin_stream()
     if names is None:
         names = sys.stdout.isatty() and not output.is_json()
-    with usual_caller(KibubuError) as caller, contextlib.suppress(KeyboardInterrupt):
+    with usual_caller() as caller, contextlib.suppress(KeyboardInterrupt):
 
         @functools.lru_cache(NAMES_CACHED_MAX)
         def name_of(number: int) -> str:
@@ -281,8 +267,6 @@ async def _print_feed(position: int, name_of: _NameOf, *, follow: bool, payments
 
 def _names(event: Event, name_of: _NameOf) -> dict[str, str]:
     """Return the kind, parties and currency of a transfer event. A payment event already includes its names."""
-    from kibubu_shared.admin.reports import books
-
     if name_of is None or not event.HasField("transfer"):
         return {}
     transfer = event.transfer.transfer

@@ -7,39 +7,44 @@ import os
 import sys
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 from click.core import ParameterSource
 
 from cluster import output
-from cluster.commands.fraud_models import (
-    change_mode,
-    change_model,
-    choose_band,
-    evaluate_model,
-    show_impact,
-    simulate_town,
-    train_model,
-    try_model,
-)
+from cluster.commands.console import check_user_files
+from cluster.commands.fraud_models import DEPLOYMENT_COMMANDS, TRAINING_COMMANDS
 from cluster.commands.imports import import_labels
-from cluster.commands.shared_options import AS, AUTHOR, ID, IN_CURRENCY, alias, caller_as
+from cluster.commands.lazy import (
+    accounts,
+    calls,
+    certificates,
+    console_users,
+    credentials,
+    labels,
+    models,
+    proposals,
+    review,
+)
+from cluster.commands.shared_options import AS, AUTHOR, ID, IN_CURRENCY, alias, caller_as, combined, number_option
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.environment import existing_layout, layout_from_environment
+from cluster.errors import expected
 from cluster.output import fields_of
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.errors import KibubuError
 from kibubu_shared.admin import progress
 from kibubu_shared.admin.command_name import command_name
+from kibubu_shared.admin.ids import new_id
 from kibubu_shared.admin.layout import CLUSTER_VARIABLE, OPERATOR, LayoutError
-from kibubu_shared.admin.money import AmountError, money, parse_amount_minor
+from kibubu_shared.admin.money import money, parse_amount_minor
 from kibubu_shared.admin.status_texts import refusal_text
 
-if TYPE_CHECKING:
-    from kibubu_shared.admin.calls import Caller
-
 _NUMBER = click.argument("number", type=click.IntRange(1, 2**63))
+_PAYMENT = click.argument("payment", type=ID)
+_VERDICT_COMMENT = click.option("--comment", default="", help="A short reason, stored in the ledger.")
+_VERDICT_OPTIONS = combined(_PAYMENT, AS, _VERDICT_COMMENT, YES)
 _COMMENT = click.option("--comment", default="", help="The reason, which is kept with the report.")
 
 
@@ -63,16 +68,13 @@ def open_report(
 
     ACCOUNT is a phone number, or # and the customer ID. By default, the last payment is disputed, with those to the
     same recipient in the 24 hours before it."""
-    from cluster.operations.accounts import AccountNameError, find_account
-
     disputed = {"receipt": receipt, "payee": payee, "since_s": hours and hours * 3_600}
     if sum(one is not None for one in disputed.values()) > 1:
         raise click.UsageError("give only one of --receipt, --payee and --hours")
-    with caller_as(person, AccountNameError) as caller:
-        number = find_account(caller, account).account_number
-        confirm_at_terminal(
-            f"This {'blocks the wallet and ' * (kind == 'takeover')}holds the money that {account} paid.", yes=yes
-        )
+    with caller_as(person) as caller:
+        number = accounts.find_account(caller, account).account_number
+        plan = f"This {'blocks the wallet and ' * (kind == 'takeover')}holds the money that {account} paid."
+        confirm_at_terminal(plan, yes=yes)
         answer = _ask_about_report(
             caller, "ReportFraud", account_number=number, kind=f"FRAUD_KIND_{kind.upper()}", **disputed
         )
@@ -83,7 +85,7 @@ def open_report(
 
 @report.command("list")
 @click.option("--all", "every", is_flag=True, help="List all reports, newest first.")
-@click.option("--size", type=click.IntRange(1, 500), default=50, show_default=True, help="The number to list.")
+@number_option("--size", within=(1, 500), default=50, help="The number to list.")
 def list_reports(*, every: bool, size: int) -> None:
     """List the reports that are open or hold money."""
     with caller_as(OPERATOR) as caller:
@@ -109,15 +111,12 @@ def uphold(number: int, spare: tuple[str, ...], comment: str, person: str, *, ye
     """Decide that a report is true, and renew its holds.
 
     Without --spare, the recipients who were spared before remain spared."""
-    from cluster.operations.accounts import AccountNameError, find_account
-
-    with caller_as(person, AccountNameError) as caller:
-        before, spared = _get_report(caller, number), [find_account(caller, one).account_number for one in spare]
+    with caller_as(person) as caller:
+        before = _get_report(caller, number)
+        spared = [accounts.find_account(caller, one).account_number for one in spare]
         fields = {"comment": comment, "spared_accounts": spared or before.spared_accounts}
         confirm_at_terminal(f"This upholds {_report_line(before)}.", yes=yes)
-        _print_report(
-            _ask_about_report(caller, "DecideFraudReport", number=number, state="REPORT_STATE_UPHELD", **fields).report
-        )
+        _decide_report(caller, number=number, state="REPORT_STATE_UPHELD", **fields)
 
 
 @report.command("reject")
@@ -129,11 +128,11 @@ def reject_report(number: int, comment: str, person: str, *, yes: bool) -> None:
     """Reject a report, and release its holds."""
     with caller_as(person) as caller:
         confirm_at_terminal(f"This rejects {_report_line(_get_report(caller, number))}.", yes=yes)
-        _print_report(
-            _ask_about_report(
-                caller, "DecideFraudReport", number=number, state="REPORT_STATE_REJECTED", comment=comment
-            ).report
-        )
+        _decide_report(caller, number=number, state="REPORT_STATE_REJECTED", comment=comment)
+
+
+def _decide_report(caller: calls.Caller, **fields: Any) -> None:
+    _print_report(_ask_about_report(caller, "DecideFraudReport", **fields).report)
 
 
 @report.command("return")
@@ -141,12 +140,9 @@ def reject_report(number: int, comment: str, person: str, *, yes: bool) -> None:
 @AS
 def return_held(number: int, person: str) -> None:
     """Propose to return the held money to the victim."""
-    from cluster.operations.proposals import pending_report
-
     with caller_as(person) as caller:
-        output.result(
-            pending_report("The return", _ask_about_report(caller, "ProposeFraudPayout", number=number).proposal_id)
-        )
+        answer = _ask_about_report(caller, "ProposeFraudPayout", number=number)
+        output.result(proposals.pending_report("The return", answer.proposal_id))
 
 
 @report.command()
@@ -155,29 +151,23 @@ def return_held(number: int, person: str) -> None:
 @AS
 def reimburse(number: int, amount: str | None, person: str) -> None:
     """Propose to pay the victim from the operator's fund."""
-    from cluster.operations.proposals import pending_report
-
-    with caller_as(person, AmountError) as caller:
+    with caller_as(person) as caller:
         minor = None if amount is None else parse_amount_minor(amount, CURRENCIES[_get_report(caller, number).currency])
-        if minor == 0:
-            raise click.UsageError("--amount: must be positive")
+
         answer = _ask_about_report(caller, "ProposeFraudPayout", number=number, reimburses=True, amount_minor=minor)
-        output.result(pending_report("The reimbursement", answer.proposal_id))
+        output.result(proposals.pending_report("The reimbursement", answer.proposal_id))
 
 
-def _ask_about_report(caller: Caller, method: str, **fields: Any) -> Any:
+def _ask_about_report(caller: calls.Caller, method: str, **fields: Any) -> Any:
     from kibubu.fraud_reports.v1 import fraud_reports_pb2
-
-    from kibubu_shared.admin.calls import ask_leader
-    from kibubu_shared.admin.ids import new_id
 
     request = getattr(fraud_reports_pb2, f"{method}Request")(**fields)
     if hasattr(request, "request_id"):
         request.request_id = new_id()
-    return ask_leader(caller, request)
+    return calls.ask_leader(caller, request)
 
 
-def _get_report(caller: Caller, number: int) -> Any:
+def _get_report(caller: calls.Caller, number: int) -> Any:
     if not (answer := _ask_about_report(caller, "GetFraudReport", number=number)).found:
         raise KibubuError(f"there is no fraud report {number}")
     return answer.report
@@ -204,7 +194,7 @@ def _print_report(one: Any) -> None:
     output.result("\n".join([_report_line(one), totals, *steps]), **fields_of(one))
 
 
-@click.group()
+@click.group(commands=[*DEPLOYMENT_COMMANDS, *TRAINING_COMMANDS, import_labels, report])
 def fraud() -> None:
     """Review held payments, and manage the fraud model.
 
@@ -213,13 +203,9 @@ def fraud() -> None:
 
 
 @fraud.command()
-@click.option(
-    "--size", type=click.IntRange(1, 500), default=50, show_default=True, help="The number of payments to list."
-)
+@number_option("--size", within=(1, 500), default=50, help="The number of payments to list.")
 def queue(*, size: int) -> None:
     """List held payments, oldest first."""
-    from cluster.fraud import review
-
     with caller_as(OPERATOR) as caller:
         report = review.queue(caller, size)
     output.wide_result(report, 180)
@@ -227,34 +213,26 @@ def queue(*, size: int) -> None:
 
 
 @fraud.command()
-@click.argument("payment", type=ID)
+@_PAYMENT
 def show(*, payment: bytes) -> None:
     """Show a held payment and why it is held.
 
     The earlier activity of both accounts is shown too.
     """
-    from cluster.fraud import review
-
     with caller_as(OPERATOR) as caller:
         shown = review.show(caller, payment)
     output.wide_result(shown, 140, highlight=False, markup=False)
 
 
 @fraud.command(short_help="Release a held payment to its payee.")
-@click.argument("payment", type=ID)
-@AS
-@click.option("--comment", default="", help="A short reason, stored in the ledger.")
-@YES
+@_VERDICT_OPTIONS
 def release(*, payment: bytes, person: str, comment: str, yes: bool) -> None:
     """Release a held payment, so that the payee receives the money."""
     _decide(payment, person, comment, release=True, yes=yes)
 
 
 @fraud.command(short_help="Reject a held payment.")
-@click.argument("payment", type=ID)
-@AS
-@click.option("--comment", default="", help="A short reason, stored in the ledger.")
-@YES
+@_VERDICT_OPTIONS
 def reject(*, payment: bytes, person: str, comment: str, yes: bool) -> None:
     """Reject a held payment, so that the money stays with the payer."""
     _decide(payment, person, comment, release=False, yes=yes)
@@ -262,8 +240,6 @@ def reject(*, payment: bytes, person: str, comment: str, yes: bool) -> None:
 
 def _decide(payment: bytes, person: str, comment: str, *, release: bool, yes: bool) -> None:
     from kibubu.review.v1 import review_pb2
-
-    from cluster.fraud import review
 
     verdict = review_pb2.VERDICT_RELEASE if release else review_pb2.VERDICT_REFUSE
     with caller_as(person) as caller:
@@ -281,29 +257,16 @@ def analyst(*, name: str, remove: bool, yes: bool) -> None:
     The token alone gives access to the console's held payments. It is printed once, is stored nowhere, and replaces the
     analyst's previous token. For a login with a second factor, use `kibubu console invite`.
     """
-    from cluster.host.plan_state import INSTALL_BUNDLES_HINT, require_plan_folder
-    from cluster.operations import credentials
     from kibubu_shared.admin.access.certificate_authority import CertificateError
-    from kibubu_shared.admin.access.certificates import TlsPaths, issue_with_password
-    from kibubu_shared.admin.access.console_users import (
-        ANALYST,
-        ConsoleUserError,
-        folder_of,
-        new_analyst_token,
-        remove_analyst,
-    )
 
-    try:
+    with expected(console_users.ConsoleUserError, CertificateError, LayoutError):
         layout = existing_layout() if os.environ.get(CLUSTER_VARIABLE) else layout_from_environment()
-        require_plan_folder(layout)
-        if not layout.is_local:
-            click.echo(f"to apply this change to the console, {INSTALL_BUNDLES_HINT}", err=True)
-        path = layout.analysts_file
+        path = check_user_files(layout).analysts_file
+        own = console_users.folder_of(path)
         if remove:
             confirm_at_terminal(f"This ends the logins of {name} and revokes their certificate.", yes=yes)
-            own = folder_of(path)
-            since = credentials.revocation_cutoff(TlsPaths(path, own / f"{name}.crt", path))
-            remove_analyst(path, name)
+            since = credentials.revocation_cutoff(certificates.TlsPaths(path, own / f"{name}.crt", path))
+            console_users.remove_analyst(path, name)
             output.result(f"{name} may no longer log in", name=name, removed=True)
             try:
                 with caller_as(OPERATOR) as caller:
@@ -312,15 +275,13 @@ def analyst(*, name: str, remove: bool, yes: bool) -> None:
                 again = f"{command_name()} certificate revoke analyst/{name}"
                 raise click.ClickException(f"{error.message}\n  nodes still accept it; run: {again}") from error
             return
-        token = new_analyst_token(path, name)
-        issue_with_password(layout.certificates, folder_of(path), ANALYST, name, token)
+        token = console_users.new_analyst_token(path, name)
+        certificates.issue_with_password(layout.certificates, own, console_users.ANALYST, name, token)
         output.result(token, name=name, token=token)
-    except (ConsoleUserError, CertificateError, LayoutError) as error:
-        raise click.ClickException(str(error)) from error
 
 
 @fraud.command("label", short_help="Label a payment as fraudulent or honest.")
-@click.argument("payment", type=ID)
+@_PAYMENT
 @click.argument("verdict", type=click.Choice(["fraud", "honest"]))
 @click.option(
     "--source",
@@ -333,16 +294,12 @@ def analyst(*, name: str, remove: bool, yes: bool) -> None:
 @AS
 def label_payment(*, payment: bytes, verdict: str, source: str, comment: str, author: str, person: str) -> None:
     """Record whether a payment turned out to be fraudulent or honest, regardless of the decision at the time."""
-    from cluster.operations import labels
-
     with caller_as(person) as caller:
         output.result(labels.label(caller, payment, verdict, source, comment, author or person), payment_id=payment)
 
 
 @fraud.command("labels")
-@click.option(
-    "--mature-days", type=click.IntRange(0, 3_650), default=0, show_default=True, help="Only labels at least this old."
-)
+@number_option("--mature-days", within=(0, 3_650), default=0, help="Only labels at least this old.")
 @click.option(
     "--output",
     "file",
@@ -355,8 +312,6 @@ def list_labels(*, mature_days: int, file: str) -> None:
 
     Labels come from analysts' verdicts and from later reports.
     """
-    from cluster.operations import labels
-
     until_ns = time.time_ns() - mature_days * labels.DAY_NS if mature_days else 0
     with caller_as(OPERATOR) as caller:
         found = progress.counted("labels read", labels.labels(caller, until_ns))
@@ -388,10 +343,8 @@ def _sidecars() -> tuple[str, ...]:
 @IN_CURRENCY
 def show_thresholds(currency: str) -> None:
     """Show the current thresholds."""
-    from cluster.fraud import models as settings
-
     with caller_as(OPERATOR) as caller:
-        output.result(settings.show_thresholds(caller, _sidecars(), currency))
+        output.result(models.show_thresholds(caller, _sidecars(), currency))
 
 
 @thresholds.command("set", short_help="Change thresholds, given as NAME=VALUE.")
@@ -405,24 +358,11 @@ def set_thresholds(*, currency: str, changes: tuple[str, ...], author: str, pers
 
     The change applies from the next payment, on every node. With --currency, an amount is set only for that currency.
     """
-    from cluster.fraud import models as settings
-
     is_named = click.get_current_context().get_parameter_source("currency") is not ParameterSource.DEFAULT
     with caller_as(person) as caller:
         confirm_at_terminal(f"This sets {', '.join(changes)} for every payment from now on.", yes=yes)
-        output.result(
-            settings.change_thresholds(caller, changes, author or person, _sidecars(), currency, only_currency=is_named)
-        )
+        who = author or person
+        output.result(models.change_thresholds(caller, changes, who, _sidecars(), currency, only_currency=is_named))
 
 
-fraud.add_command(evaluate_model)
-fraud.add_command(choose_band)
-fraud.add_command(try_model)
-fraud.add_command(simulate_town)
-fraud.add_command(train_model)
-fraud.add_command(change_model)
-fraud.add_command(change_mode)
-fraud.add_command(show_impact)
-fraud.add_command(import_labels)
-fraud.add_command(report)
 fraud.add_command(alias(reject, "refuse"))

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
+from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from cluster import output
-from cluster.commands.shared_options import AS, AUTHOR, caller_as
+from cluster.commands.lazy import documents, fraud_commands, models, plan_state
+from cluster.commands.shared_options import AS, AUTHOR, PATH, Decorator, caller_as, number_option
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.environment import existing_layout
 from cluster.errors import expected
@@ -18,14 +22,28 @@ from kibubu_shared.admin import progress
 from kibubu_shared.admin.layout import OPERATOR, PROJECT_ROOT
 
 if TYPE_CHECKING:
-    from fraud.commands import Search
+    from cluster.fraud.history import ClusterLog
 
 _FOLDER = click.Path(path_type=Path, exists=True, file_okay=False)
 _PROTECTION = PROJECT_ROOT / "fraud" / "protection_model"
 _HISTORY = click.option(
-    "--history", type=click.Path(path_type=Path), default=Path("fraud-history"), show_default=True,
+    "--history", type=PATH, default=Path("fraud-history"), show_default=True,
     help="The folder that caches the ledger's history, as for `train`.",
 )  # fmt: skip
+
+
+_DAYS = number_option("--days", within=(10, 3_650), default=60, help="The number of simulated days.")
+_DATA = click.option("--data", type=PATH, help="A payment history in Parquet. By default one is simulated.")
+_MODEL = click.option("--model", type=PATH, help="The model's folder. The default is the shipped model.")
+_SEED = partial(click.option, "--seed", type=int, show_default=True, help="The random seed.")
+
+
+def _customers(*, default: int, most: int) -> Decorator:
+    return number_option("--customers", within=(200, most), default=default, help="The number of simulated customers.")
+
+
+def _target(default: str, text: str) -> Decorator:
+    return click.option("--output", "target", type=PATH, default=Path(default), show_default=True, help=text)
 
 
 @click.command("model")
@@ -55,9 +73,6 @@ def change_model(
     Without options, this lists the models of the running sidecars. A new model is checked and then takes effect
     immediately.
     """
-    from cluster.fraud import models
-    from cluster.host.plan_state import INSTALL_BUNDLES_HINT
-
     if (use is not None) + (challenge is not None) + roll_back + protection > 1:
         raise click.UsageError("give only one of --use, --protection, --challenge and --roll-back")
     use = _PROTECTION if protection else use
@@ -81,9 +96,8 @@ def change_model(
         if use is not None or roll_back:
             models.start_with_champion(caller, layout)
             if not layout.is_local:
-                click.echo(
-                    f"a sidecar restarts with the model named in its bundle, so {INSTALL_BUNDLES_HINT}", err=True
-                )
+                hint = plan_state.INSTALL_BUNDLES_HINT
+                click.echo(f"a sidecar restarts with the model named in its bundle, so {hint}", err=True)
         for address in layout.fraud_addresses:
             report = models.describe(caller, address)
             output.item("sidecars", ("" if layout.is_local else f"{address}: ") + str(report.text), report.fields)
@@ -100,8 +114,6 @@ def change_mode(*, mode: str | None, author: str, person: str, yes: bool) -> Non
     In a new cluster the model only watches: it scores payments but stops none. Without an argument, this shows the
     current mode.
     """
-    from cluster.operations import documents
-
     with caller_as(person) as caller:
         if mode is None:
             mode = documents.read_fraud_mode(caller)
@@ -112,12 +124,8 @@ def change_mode(*, mode: str | None, author: str, person: str, yes: bool) -> Non
 
 
 @click.command("impact")
-@click.option(
-    "--days", type=click.IntRange(1, 3_650), default=30, show_default=True, help="Cover the ledger's last N days."
-)
-@click.option(
-    "--size", type=click.IntRange(0, 10_000), default=20, show_default=True, help="The number of payments to list."
-)
+@number_option("--days", within=(1, 3_650), default=30, help="Cover the ledger's last N days.")
+@number_option("--size", within=(0, 10_000), default=20, help="The number of payments to list.")
 @_HISTORY
 def show_impact(*, days: int, size: int, history: Path) -> None:
     """Report how the fraud check affects honest customers.
@@ -125,21 +133,23 @@ def show_impact(*, days: int, size: int, history: Path) -> None:
     This counts, by group, the honest customers whose payments the check interrupted or would have interrupted, and
     lists the newest such payments.
     """
-    from cluster.fraud.history import ClusterLog
-    from fraud.commands import read_ledger
     from fraud.ledger.impact import impact_of
 
-    with caller_as(OPERATOR) as caller:
-        log = ClusterLog(caller, existing_layout().api_addresses)
-        try:
-            impact = impact_of(read_ledger(log, history, click.echo), log.labels(), days, size)
-        except (ValueError, OSError) as error:
-            raise click.ClickException(str(error)) from error
-    print_tables([impact.groups, impact.newest], 140)
+    with _cluster_log() as log, expected(ValueError, OSError):
+        impact = impact_of(fraud_commands.read_ledger(log, history, click.echo), log.labels(), days, size)
+    _print_tables([impact.groups, impact.newest], 140)
     output.result(impact.summary, **impact.figures)
 
 
-def print_tables(tables: list[list[list[str]]], width: int) -> None:
+@contextlib.contextmanager
+def _cluster_log() -> Iterator[ClusterLog]:
+    from cluster.fraud.history import ClusterLog
+
+    with caller_as(OPERATOR) as caller:
+        yield ClusterLog(caller, existing_layout().api_addresses)
+
+
+def _print_tables(tables: list[list[list[str]]], width: int) -> None:
     """Print tables whose first row is the header."""
     from rich.table import Table
 
@@ -151,31 +161,14 @@ def print_tables(tables: list[list[list[str]]], width: int) -> None:
 
 
 @click.command("evaluate")
-@click.option(
-    "--data", type=click.Path(path_type=Path), help="A payment history in Parquet. By default one is simulated."
-)
-@click.option(
-    "--customers",
-    type=click.IntRange(200, 1_000_000),
-    default=10_000,
-    show_default=True,
-    help="The number of simulated customers.",
-)
-@click.option(
-    "--days", type=click.IntRange(10, 3_650), default=60, show_default=True, help="The number of simulated days."
-)
-@click.option("--seed", type=int, default=11, show_default=True, help="The random seed.")
+@_DATA
+@_customers(default=10_000, most=1_000_000)
+@_DAYS
+@_SEED(default=11)
 @click.option(
     "--leave-one-out/--no-leave-one-out", default=True, help="Also retrain with each kind of fraud left out in turn."
 )
-@click.option(
-    "--output",
-    "target",
-    type=click.Path(path_type=Path),
-    default=Path("fraud-report"),
-    show_default=True,
-    help="The folder to write.",
-)
+@_target("fraud-report", "The folder to write.")
 def evaluate_model(
     *, data: Path | None, customers: int, days: int, seed: int, leave_one_out: bool, target: Path
 ) -> None:
@@ -184,57 +177,35 @@ def evaluate_model(
     The model, the rules alone, logistic regression and LightGBM are tested on the same days. The result is a table and
     an HTML report.
     """
-    from fraud.commands import evaluate
-
     with expected(ValueError, OSError):
-        rows = evaluate(data, customers, days, seed, target, click.echo, leave_one_out=leave_one_out)
-    print_tables([rows], 120)
+        rows = fraud_commands.evaluate(data, customers, days, seed, target, click.echo, leave_one_out=leave_one_out)
+    _print_tables([rows], 120)
     output.result(folder=target, **json.loads((target / "report.json").read_bytes()))
 
 
 @click.command("bands")
-@click.option(
-    "--data", type=click.Path(path_type=Path), help="A payment history in Parquet. By default one is simulated."
-)
-@click.option(
-    "--customers",
-    type=click.IntRange(200, 1_000_000),
-    default=10_000,
-    show_default=True,
-    help="The number of simulated customers.",
-)
-@click.option(
-    "--days", type=click.IntRange(10, 3_650), default=60, show_default=True, help="The number of simulated days."
-)
-@click.option("--seed", type=int, default=11, show_default=True, help="The random seed.")
-@click.option("--model", type=click.Path(path_type=Path), help="The model's folder. The default is the shipped model.")
+@_DATA
+@_customers(default=10_000, most=1_000_000)
+@_DAYS
+@_SEED(default=11)
+@_MODEL
 def choose_band(*, data: Path | None, customers: int, days: int, seed: int, model: Path | None) -> None:
     """Estimate the reach and savings of step-up challenges.
 
     The table shows who would be challenged and what would be saved, for several costs and minimum probabilities. An
     asterisk marks the defaults.
     """
-    from fraud import commands
-
     with expected(ValueError, OSError):
-        rows, bands = commands.decide(data, customers, days, seed, model or commands.SHIPPED_MODEL)
-    print_tables([rows], 140)
+        rows, bands = fraud_commands.decide(data, customers, days, seed, model or fraud_commands.SHIPPED_MODEL)
+    _print_tables([rows], 140)
     output.result(bands=bands)
 
 
 @click.command("trial")
-@click.option(
-    "--customers",
-    type=click.IntRange(200, 200_000),
-    default=30_000,
-    show_default=True,
-    help="The number of simulated customers.",
-)
-@click.option("--seed", type=click.IntRange(0), default=1_007, show_default=True, help="The random seed.")
-@click.option("--model", type=click.Path(path_type=Path), help="The model's folder. The default is the shipped model.")
-@click.option(
-    "--beside", type=click.Path(path_type=Path), help="A model to compare with. The default is that of 0.2.0."
-)
+@_customers(default=30_000, most=200_000)
+@number_option("--seed", within=(0, None), default=1_007, help="The random seed.")
+@_MODEL
+@click.option("--beside", type=PATH, help="A model to compare with. The default is that of 0.2.0.")
 @click.option("--curve", is_flag=True, help="Also vary the share of fraud and how people answer challenges.")
 @click.option(
     "--recovery",
@@ -256,7 +227,6 @@ def try_model(
     In one simulated population, this measures how much thieves who know the rules can steal, and how many honest
     customers the check interrupts.
     """
-    from fraud.commands import try_models
     from fraud.model import PROTECTION, SECOND, SHIPPED
 
     if (protection is not None or no_model) and not recovery:
@@ -274,52 +244,35 @@ def try_model(
             settings = None if protection is None else settings_in(protection)
             folder = None if no_model else model or (PROTECTION if settings else SHIPPED)
             tables, measured = try_recovery(folder, recovery, customers, seed, settings, ablates=ablate)
-        print_tables(tables, 160)
+        _print_tables(tables, 160)
         output.result(recovery=measured)
         return
     folders = [model or SHIPPED, beside or SECOND]
     with expected(ValueError, OSError):
-        tables, figures = try_models(folders, customers, seed, with_curve=curve)
-    print_tables(tables, 160)
+        tables, figures = fraud_commands.try_models(folders, customers, seed, with_curve=curve)
+    _print_tables(tables, 160)
     output.result(models=figures)
 
 
 @click.command("simulate")
-@click.option(
-    "--customers",
-    type=click.IntRange(200, 5_000_000),
-    default=20_000,
-    show_default=True,
-    help="The number of simulated customers.",
-)
-@click.option(
-    "--days", type=click.IntRange(10, 3_650), default=60, show_default=True, help="The number of simulated days."
-)
-@click.option("--seed", type=int, default=7, show_default=True, help="The random seed.")
-@click.option(
-    "--output",
-    "target",
-    type=click.Path(path_type=Path),
-    default=Path("history.parquet"),
-    show_default=True,
-    help="The file to write.",
-)
+@_customers(default=20_000, most=5_000_000)
+@_DAYS
+@_SEED(default=7)
+@_target("history.parquet", "The file to write.")
 def simulate_town(*, customers: int, days: int, seed: int, target: Path) -> None:
     """Generate simulated payments for training.
 
     This simulates a population of mobile-money users that includes thieves and swindlers, and writes a Parquet file for
     `train` and `evaluate`.
     """
-    from fraud.commands import simulate_to
-
     with expected(ValueError, OSError), progress.bar("simulating") as bar:
-        payments = simulate_to(target, customers, days, seed, click.echo, bar.update)
+        payments = fraud_commands.simulate_to(target, customers, days, seed, click.echo, bar.update)
     output.result(file=target, payments=payments)
 
 
 @click.command("train", short_help="Train a fraud model.")
 @click.option(
-    "--data", type=click.Path(path_type=Path),
+    "--data", type=PATH,
     help="A payment history to learn from, or `ledger` for the running cluster's own. By default one is "
     "simulated.",
 )  # fmt: skip
@@ -331,25 +284,10 @@ def simulate_town(*, customers: int, days: int, seed: int, target: Path) -> None
     show_default=True,
     help="The format of --data.",
 )
-@click.option(
-    "--output",
-    "target",
-    type=click.Path(path_type=Path),
-    default=Path("fraud-model"),
-    show_default=True,
-    help="The folder to write.",
-)
-@click.option("--seed", type=int, default=7, show_default=True, help="The random seed.")
-@click.option(
-    "--customers",
-    type=click.IntRange(200, 1_000_000),
-    default=40_000,
-    show_default=True,
-    help="The number of simulated customers.",
-)
-@click.option(
-    "--days", type=click.IntRange(10, 3_650), default=60, show_default=True, help="The number of simulated days."
-)
+@_target("fraud-model", "The folder to write.")
+@_SEED(default=7)
+@_customers(default=40_000, most=1_000_000)
+@_DAYS
 @click.option("--trials", type=click.IntRange(0, 1_000), default=0, help="Try this many more random settings.")
 @click.option(
     "--tune-minutes", type=click.FloatRange(0, 10_000), default=0.0, help="Try settings for this many minutes."
@@ -360,7 +298,7 @@ def simulate_town(*, customers: int, days: int, seed: int, target: Path) -> None
     help="With --data ledger: treat payments younger than this as unlabelled.",
 )  # fmt: skip
 @click.option(
-    "--history", type=click.Path(path_type=Path), default=Path("fraud-history"), show_default=True,
+    "--history", type=PATH, default=Path("fraud-history"), show_default=True,
     help="With --data ledger: the folder that caches the history, so that the next training reads only newer "
     "payments.",
 )  # fmt: skip
@@ -384,9 +322,7 @@ def train_model(
 
     Without --data the history is simulated. The defaults reproduce the shipped model.
     """
-    from fraud.commands import Search, train_kibubu, train_paysim
-
-    search = Search(trials, tune_minutes)
+    search = fraud_commands.Search(trials, tune_minutes)
     with expected(ValueError, OSError):
         if protection:
             from fraud.recovery import training
@@ -397,20 +333,18 @@ def train_model(
         elif form == "paysim":
             if data is None:
                 raise click.UsageError("--format paysim needs --data FILE")
-            train_paysim(data, target, seed, click.echo, search, allow_leaky=allow_leaky)
+            fraud_commands.train_paysim(data, target, seed, click.echo, search, allow_leaky=allow_leaky)
         elif data == Path("ledger"):
-            _train_on_ledger(history, label_maturity_days, seed, target, search, allow_leaky=allow_leaky)
+            with _cluster_log() as log:
+                fraud_commands.train_ledger(
+                    log, history, label_maturity_days, seed, target, click.echo, search, allow_leaky=allow_leaky
+                )
         else:
-            train_kibubu(data, customers, days, seed, target, click.echo, search, allow_leaky=allow_leaky)
+            fraud_commands.train_kibubu(
+                data, customers, days, seed, target, click.echo, search, allow_leaky=allow_leaky
+            )
     output.result(folder=target, card=json.loads((target / "card.json").read_bytes()))
 
 
-def _train_on_ledger(
-    folder: Path, maturity_days: float, seed: int, target: Path, search: Search, *, allow_leaky: bool
-) -> None:
-    from cluster.fraud.history import ClusterLog
-    from fraud.commands import train_ledger
-
-    with caller_as(OPERATOR) as caller:
-        log = ClusterLog(caller, existing_layout().api_addresses)
-        train_ledger(log, folder, maturity_days, seed, target, click.echo, search, allow_leaky=allow_leaky)
+DEPLOYMENT_COMMANDS = [change_model, change_mode, show_impact]
+TRAINING_COMMANDS = [evaluate_model, choose_band, try_model, simulate_town, train_model]

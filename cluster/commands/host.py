@@ -4,42 +4,29 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO
+from typing import BinaryIO
 
 import click
 
 from cluster import confirmation, errors, output
-from cluster.commands import keys
-from cluster.commands.shared_options import AS, alias, caller_as, cluster_errors
+from cluster.commands.keys import HOST_COMMANDS, PLAN
+from cluster.commands.lazy import bootstrap, calls, generation, host_plan, initial_data
+from cluster.commands.shared_options import AS, EXISTING_FILE, caller_as, cluster_errors, wait_option
 from cluster.environment import existing_layout
 from kibubu_shared.admin.layout import CLUSTER_VARIABLE
 
-if TYPE_CHECKING:
-    from cluster.host.generation import GeneratedFiles
-
-_FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
-PLAN = click.argument("plan_file", metavar="PLAN", type=_FILE)
 _ROOT = click.option(
     "--root", type=click.Path(path_type=Path, file_okay=False, resolve_path=True), default="/",
     help="Treat this folder as the host's /, for example to build an image. No users are created.",
 )  # fmt: skip
 
 
-@click.group(
-    commands=[
-        keys.keys,
-        keys.ca,
-        alias(keys.ca, "authority"),
-        keys.pin_key,
-        keys.master_key,
-        keys.rotate_master_key,
-    ]
-)
+@click.group(commands=HOST_COMMANDS)
 def host() -> None:
     """Install and run a cluster on your own machines."""
 
 
-def _report(made: GeneratedFiles) -> None:
+def _report(made: generation.GeneratedFiles) -> None:
     for warning in made.warnings:
         click.echo(f"warning: {warning}", err=True)
     lines = [f"wrote {path}" for path in made.written]
@@ -59,24 +46,22 @@ def _report(made: GeneratedFiles) -> None:
 @click.option("--new", "is_new", is_flag=True, help="Create the certificate authority and the keys of a new cluster.")
 def make(plan_file: Path, *, is_new: bool) -> None:
     """Create certificates, a bundle for each host and a folder for each staff member, in the folder of PLAN."""
-    from cluster.host import generation
-    from cluster.host.plan import read_plan
-
     with cluster_errors():
-        _report(generation.make(read_plan(plan_file), is_new=is_new))
+        _report(generation.make(host_plan.read_plan(plan_file), is_new=is_new))
 
 
 @host.command(short_help="Import certificates signed by your own CA.")
 @PLAN
-@click.argument("answers", metavar="CERTIFICATE...", type=_FILE, nargs=-1, required=True)
-@click.option("--authority", type=_FILE, help="The CA certificates to trust, up to the root. Required the first time.")
+@click.argument("answers", metavar="CERTIFICATE...", type=EXISTING_FILE, nargs=-1, required=True)
+@click.option(
+    "--authority", type=EXISTING_FILE, help="The CA certificates to trust, up to the root. Required the first time."
+)
 def accept(plan_file: Path, answers: tuple[Path, ...], authority: Path | None) -> None:
     """Check and import the certificates that your own certificate authority (CA) has signed, and create the bundles."""
-    from cluster.host import certificate_signing, generation
-    from cluster.host.plan import read_plan
+    from cluster.host import certificate_signing
 
     with cluster_errors():
-        plan = read_plan(plan_file)
+        plan = host_plan.read_plan(plan_file)
         accepted = certificate_signing.accept_signed(plan, answers, authority)
         output.result(f"accepted {', '.join(accepted)}", accepted=accepted)
         _report(generation.make(plan))
@@ -115,33 +100,27 @@ def check(root: Path) -> None:
     problem.
     """
     from cluster.host import checking
-    from cluster.host.checking import PROBLEM
 
     with cluster_errors():
         findings = checking.check(root)
     output.result("\n".join(map(str, findings)), findings=findings)
-    if topics := dict.fromkeys(finding.topic for finding in findings if finding.level == PROBLEM):
+    if topics := dict.fromkeys(finding.topic for finding in findings if finding.level == checking.PROBLEM):
         raise errors.CommandError(f"this host is not ready: {', '.join(topics)}")
 
 
 @host.command(short_help="Initialise a new cluster.")
-@click.option(
-    "--wait", "wait_s", type=click.IntRange(0), default=300, show_default=True, metavar="SECONDS",
-    help="Wait this long for all nodes to answer. Their first start is slow, because it compiles code.",
-)  # fmt: skip
+@wait_option(300, "Wait this long for all nodes to answer. Their first start is slow, because it compiles code.")
 @AS
 def begin(wait_s: int, person: str) -> None:
     """Initialise the cluster named by --cluster. Run this only once.
 
     It allows the new nodes to vote, creates the system accounts, and applies the plan's profile.
     """
-    from cluster.host import bootstrap
-    from cluster.setup.initial_data import SeedError
     from kibubu_shared.process.config import ConfigError
 
     if not os.environ.get(CLUSTER_VARIABLE):
         raise click.UsageError("--cluster: missing, must be the cluster.toml that `kibubu host make` wrote")
-    with caller_as(person, SeedError, ConfigError) as caller:
+    with caller_as(person, initial_data.SeedError, ConfigError) as caller:
         layout = existing_layout()
         bootstrap.begin(layout, caller, wait_s, click.echo)
     text = f"the cluster is initialised on {', '.join(layout.node_ids)}, with the system accounts of {layout.currency}"
@@ -155,14 +134,11 @@ def begin(wait_s: int, person: str) -> None:
 @AS
 def replace(plan_file: Path, name: str, person: str, *, yes: bool) -> None:
     """Revoke the certificates of a lost HOST, and create a bundle for the machine that replaces it."""
-    from cluster.host import bootstrap, generation
-    from cluster.host.plan import read_plan
-    from kibubu_shared.admin.calls import operator_caller
     from kibubu_shared.admin.remote_layout import read_cluster_file
 
     with cluster_errors():
-        plan = read_plan(plan_file)
-        with operator_caller(read_cluster_file(plan.cluster_file), person) as caller:
+        plan = host_plan.read_plan(plan_file)
+        with calls.operator_caller(read_cluster_file(plan.cluster_file), person) as caller:
             bootstrap.refuse_unless_lost(plan, caller, name)
             confirmation.confirm(f"This permanently revokes every certificate of {name}.", yes=yes)
             bootstrap.revoke_all(plan, caller, name, person, click.echo)
@@ -182,6 +158,5 @@ def use(version: str, root: Path) -> None:
 
     with cluster_errors():
         warning = releases.use(version, root)
-    output.result(
-        f"services run {version} from their next start on\n{warning}".strip(), version=version, warning=warning
-    )
+    text = f"services run {version} from their next start on\n{warning}".strip()
+    output.result(text, version=version, warning=warning)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from cluster import output
+from cluster.commands.lazy import documents
 from cluster.commands.shared_options import AS, caller_as
 
 
@@ -17,8 +18,6 @@ def job() -> None:
 @AS
 def list_jobs(person: str) -> None:
     """Show each job's state, and its failures on the leader."""
-    from cluster.operations import documents
-
     with caller_as(person) as caller:
         output.result(documents.job_report(caller))
 
@@ -28,8 +27,6 @@ def list_jobs(person: str) -> None:
 @AS
 def pause(name: str, person: str) -> None:
     """Pause a job on every node until it is resumed."""
-    from cluster.operations import documents
-
     with caller_as(person) as caller:
         output.result(documents.set_job_paused(caller, name, is_paused=True))
 
@@ -39,7 +36,5 @@ def pause(name: str, person: str) -> None:
 @AS
 def resume(name: str, person: str) -> None:
     """Resume a paused job."""
-    from cluster.operations import documents
-
     with caller_as(person) as caller:
         output.result(documents.set_job_paused(caller, name, is_paused=False))

@@ -5,25 +5,26 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from cluster import confirmation, output
-from cluster.commands.shared_options import AS, cluster_errors
+from cluster.commands.lazy import ca_rotation, calls, credentials, generation, host_keys, host_plan
+from cluster.commands.shared_options import (
+    AS,
+    EXISTING_FILE,
+    alias,
+    cluster_errors,
+    require_stopped,
+    wait_option,
+)
 from cluster.environment import existing_layout
-from cluster.errors import CommandError
+from kibubu_shared.admin.layout import Layout
 
-if TYPE_CHECKING:
-    from cluster.host.ca_rotation import CaRotation
-    from cluster.host.plan import Plan
-
-_FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
-_PLAN = click.argument("plan_file", metavar="PLAN", type=_FILE)
-_WAIT = click.option(
-    "--wait", "wait_s", type=click.IntRange(0), default=10, show_default=True, metavar="SECONDS",
-    help="Wait this long for the processes to load newly installed files.",
-)  # fmt: skip
+PLAN = click.argument("plan_file", metavar="PLAN", type=EXISTING_FILE)
+_OPTIONAL_PLAN = click.argument("plan_file", metavar="[PLAN]", type=EXISTING_FILE, required=False)
+_WAIT = wait_option(10, "Wait this long for the processes to load newly installed files.")
 _WITHOUT = click.option(
     "--without", multiple=True, metavar="NAME", help="Continue without this host or ROLE/NAME, which may lose access."
 )
@@ -31,58 +32,52 @@ _INSTALL = "install the bundles, one host at a time"
 
 
 @click.command(short_help="Show the CAs and keys in use.")
-@_PLAN
+@PLAN
 @click.option(
     "--check", is_flag=True, help="Fail unless every process uses the CAs and the keys in the folder of PLAN."
 )
 @_WAIT
 def keys(plan_file: Path, wait_s: int, *, check: bool) -> None:
     """Show the certificate authorities (CAs), PIN keys and master key that each running process uses."""
-    from cluster.host.keys import described, differences, read_keys_in_use, require_keys_in_use
-    from cluster.host.plan import read_plan
-
     with cluster_errors():
-        plan = read_plan(plan_file)
+        plan = host_plan.read_plan(plan_file)
         if check:
-            require_keys_in_use(lambda: differences(plan), wait_s, "some processes do not use the keys in this folder:")
-        found = read_keys_in_use(plan)
-    output.result("\n".join(map(described, found)), processes=found)
+            problem = "some processes do not use the keys in this folder:"
+            host_keys.require_keys_in_use(lambda: host_keys.differences(plan), wait_s, problem)
+        found = host_keys.read_keys_in_use(plan)
+    output.result("\n".join(map(host_keys.described, found)), processes=found)
 
 
 @click.command("pin-key", short_help="Rotate the PIN key.")
-@_PLAN
+@PLAN
 @_WAIT
 @confirmation.YES
 def pin_key(plan_file: Path, wait_s: int, *, yes: bool) -> None:
     """Add a new PIN key, which takes effect once every node has it. All existing PINs remain valid."""
-    from cluster.host.keys import add_pin_key
-
     with _bundling(plan_file, f"back up this folder again; {_INSTALL}") as plan:
         confirmation.confirm(
             f"This adds a key to {plan.pin_key_file}. Older copies of that file cannot be used with later backups.",
             yes=yes,
         )
-        fingerprint = add_pin_key(plan, wait_s)
+        fingerprint = host_keys.add_pin_key(plan, wait_s)
         output.result(f"the new PIN key is {fingerprint}", pin_key=fingerprint)
 
 
 @click.command("master-key", short_help="Create the master key of an upgraded cluster.")
-@_PLAN
+@PLAN
 @_WAIT
 def master_key(plan_file: Path, wait_s: int) -> None:
     """Create the master key of a cluster that has none. Personal data is encrypted once every node has this key.
 
     If the plan already has a master key, the command keeps it.
     """
-    from cluster.host.keys import add_master_key
-
     with _bundling(plan_file, f"back up this folder again; {_INSTALL}; restart the nodes") as plan:
-        fingerprint = add_master_key(plan, wait_s)
+        fingerprint = host_keys.add_master_key(plan, wait_s)
         output.result(f"the master key is {fingerprint}", master_key=fingerprint)
 
 
 @click.command("rotate-master-key", short_help="Rotate the master key.")
-@click.argument("plan_file", metavar="[PLAN]", type=_FILE, required=False)
+@_OPTIONAL_PLAN
 @_WAIT
 @confirmation.YES
 def rotate_master_key(plan_file: Path | None, wait_s: int, *, yes: bool) -> None:
@@ -91,21 +86,17 @@ def rotate_master_key(plan_file: Path | None, wait_s: int, *, yes: bool) -> None
     Once every node has restarted with the key, the leader wraps all customer keys with it. The file keeps the earlier
     keys, so older backups can still be restored.
     """
-    from cluster.host.keys import rotate_local_master_key
-    from cluster.host.keys import rotate_master_key as rotate
-
     warning = "This adds a key to keys/master.key. Older copies of that file cannot be used with later backups."
     if plan_file is not None:
         with _bundling(plan_file, f"back up this folder again; {_INSTALL}; restart the nodes") as plan:
             confirmation.confirm(warning, yes=yes)
-            fingerprint = rotate(plan, wait_s)
+            fingerprint = host_keys.rotate_master_key(plan, wait_s)
             output.result(f"the new master key is {fingerprint}", master_key=fingerprint)
         return
     with cluster_errors():
-        if not (layout := existing_layout()).is_local:
-            raise click.UsageError("PLAN: missing; a cluster on other machines has its keys in the plan's folder")
+        layout = _local_layout()
         confirmation.confirm(warning, yes=yes)
-        fingerprint = rotate_local_master_key(layout)
+        fingerprint = host_keys.rotate_local_master_key(layout)
     next_step = "back up the folder keys again; `kibubu restart --rolling`"
     output.result(f"the new master key is {fingerprint}\nnext: {next_step}", master_key=fingerprint)
 
@@ -116,22 +107,20 @@ def ca() -> None:
 
 
 @ca.command()
-@_PLAN
-@click.option("--authority", "outside", type=_FILE, help="The certificates of an external CA, up to its root.")
+@PLAN
+@click.option("--authority", "outside", type=EXISTING_FILE, help="The certificates of an external CA, up to its root.")
 def begin(plan_file: Path, outside: Path | None) -> None:
     """Create the new CA (step 1).
 
     The new bundles trust both the old CA and the new one.
     """
-    from cluster.host import ca_rotation
-
     with _bundling(plan_file, f"{_INSTALL}; `kibubu host ca staff`") as plan:
         new = ca_rotation.begin(plan, outside)
         output.result(f"the new certificate authority is {', '.join(new)}", authorities=new)
 
 
 def _later_step(function: Callable[..., None]) -> click.Command:
-    return ca.command()(_PLAN(_WITHOUT(_WAIT(AS(function)))))
+    return ca.command()(PLAN(_WITHOUT(_WAIT(AS(function)))))
 
 
 @_later_step
@@ -171,27 +160,21 @@ def _report(holders: list[str]) -> None:
     output.result(f"new certificates for {', '.join(holders) or 'nobody: all have theirs'}", holders=holders)
 
 
-def _change(plan: Plan, without: tuple[str, ...], wait_s: int, person: str) -> CaRotation:
-    from cluster.host.ca_rotation import CaRotation
-    from cluster.operations.credentials import revocations
-    from kibubu_shared.admin.calls import Caller, operator_tls
+def _change(plan: host_plan.Plan, without: tuple[str, ...], wait_s: int, person: str) -> ca_rotation.CaRotation:
     from kibubu_shared.admin.remote_layout import read_cluster_file
 
     layout = read_cluster_file(plan.cluster_file)
-    with Caller(layout.api_addresses, operator_tls(layout, person)) as caller:
-        return CaRotation(plan, revocations(caller), without, wait_s)
+    with calls.Caller(layout.api_addresses, calls.operator_tls(layout, person)) as caller:
+        return ca_rotation.CaRotation(plan, credentials.revocations(caller), without, wait_s)
 
 
 @contextlib.contextmanager
-def _bundling(plan_file: Path, next_step: str) -> Iterator[Plan]:
+def _bundling(plan_file: Path, next_step: str) -> Iterator[host_plan.Plan]:
     """Yield the plan for one rotation step, then rebuild the bundles and print the next step."""
-    from cluster.host.generation import make
-    from cluster.host.plan import read_plan
-
     with cluster_errors():
-        plan = read_plan(plan_file)
+        plan = host_plan.read_plan(plan_file)
         yield plan
-        made = make(plan)
+        made = generation.make(plan)
     if made.requests:
         next_step = (
             f"have your certificate authority sign the requests in {made.requests[0].parent}; `kibubu host "
@@ -200,11 +183,6 @@ def _bundling(plan_file: Path, next_step: str) -> Iterator[Plan]:
     for name in made.unplanned:
         click.echo(f"{name} is no longer in the plan; run `kibubu certificate revoke {name}`")
     output.result(f"next: {next_step}", written=made.written, requests=made.requests)
-
-
-_OPTIONAL_PLAN = click.argument(
-    "plan_file", metavar="[PLAN]", required=False, type=click.Path(path_type=Path, exists=True, dir_okay=False)
-)
 
 
 @click.group(short_help="Manage the wrapping of keys by a hardware security module.")
@@ -247,17 +225,14 @@ def unwrap(plan_file: Path | None, *, yes: bool) -> None:
 
 
 def _rewrite(plan_file: Path | None, label: str | None, warning: str, *, yes: bool, create_key: bool = False) -> None:
-    from cluster.host import generation
-    from cluster.host.keys import require_hsm_settings
-    from cluster.host.plan import read_plan
     from kibubu_shared.admin.access.key_wrapping import KeyFolder
 
     with cluster_errors():
-        plan = read_plan(plan_file) if plan_file else None
+        plan = host_plan.read_plan(plan_file) if plan_file else None
         if plan is not None:
             generation.make(plan)  # Find mistakes in the plan before any key file changes.
             if label is not None:
-                require_hsm_settings(plan)
+                host_keys.require_hsm_settings(plan)
         folder = KeyFolder(plan.folder if plan else _stopped_home())
         confirmation.confirm(warning, yes=yes)
         files = folder.rewrite(label, create_key=create_key)
@@ -270,11 +245,15 @@ def _rewrite(plan_file: Path | None, label: str | None, warning: str, *, yes: bo
 
 def _stopped_home() -> Path:
     """Return the local cluster's home. It must be stopped, because only `kibubu up` gives the nodes hsm.toml."""
-    from kibubu_shared.admin.nodes import processes
-
-    layout = existing_layout()
-    if not layout.is_local:
-        raise click.UsageError("PLAN: missing; a cluster on other machines has its keys in the plan's folder")
-    if running := [name for name in layout.node_ids if processes.find_process(layout.pid_file(name))]:
-        raise CommandError(f"{', '.join(running)} still running; stop the cluster with `kibubu down` first")
+    layout = _local_layout()
+    require_stopped(layout, layout.node_ids)
     return layout.home
+
+
+def _local_layout() -> Layout:
+    if not (layout := existing_layout()).is_local:
+        raise click.UsageError("PLAN: missing; a cluster on other machines has its keys in the plan's folder")
+    return layout
+
+
+HOST_COMMANDS = [keys, ca, alias(ca, "authority"), pin_key, master_key, rotate_master_key]

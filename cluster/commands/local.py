@@ -11,7 +11,20 @@ import click
 
 from cluster import output
 from cluster.commands.api_callbacks import line_to_paste
-from cluster.commands.shared_options import cluster_errors, usual_caller
+from cluster.commands.lazy import (
+    calls,
+    config_files,
+    credentials,
+    demo,
+    documents,
+    edges,
+    initial_data,
+    lifecycle,
+    processes,
+    sandbox,
+    services,
+)
+from cluster.commands.shared_options import FILE, cluster_errors, usual_caller
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.environment import existing_layout, layout_from_environment
 from cluster.errors import expected
@@ -23,11 +36,9 @@ _NODE = click.argument("node", type=click.Choice(NODE_IDS))
 
 
 def _clear_errors() -> contextlib.AbstractContextManager[None]:
-    from cluster.setup.initial_data import SeedError
-    from kibubu_shared.admin.nodes import processes, services
     from kibubu_shared.process.config import ConfigError
 
-    return cluster_errors(ConfigError, SeedError, services.ClusterError, processes.ProcessError)
+    return cluster_errors(ConfigError, initial_data.SeedError, services.ClusterError, processes.ProcessError)
 
 
 def _layout() -> Layout:
@@ -41,7 +52,7 @@ def _layout() -> Layout:
 )
 @click.option("--empty", is_flag=True, help="Give a new ledger only its system accounts, with no demo data.")
 @click.option(
-    "--profile", "file", type=click.Path(dir_okay=False, path_type=Path),
+    "--profile", "file", type=FILE,
     help="Run this operator profile from now on. A new cluster takes ./profile.toml if it exists.",
 )  # fmt: skip
 def up(file: Path | None, *, prometheus: bool, empty: bool) -> None:
@@ -49,38 +60,29 @@ def up(file: Path | None, *, prometheus: bool, empty: bool) -> None:
 
     This is safe to repeat, and never overwrites a file that you edited. Without a profile, it runs the Kenyan demo.
     """
-    from cluster.operations import documents, lifecycle
     from cluster.profile.files import choose_profile
-    from cluster.setup import demo, grafana
-    from cluster.setup.config_files import restored_on_refusal
-    from kibubu_shared.admin.calls import operator_caller
-    from kibubu_shared.admin.nodes import services
+    from cluster.setup import grafana
 
     layout = _layout()
-    with _clear_errors(), restored_on_refusal(layout):
+    with _clear_errors(), config_files.restored_on_refusal(layout):
         if profile := choose_profile(layout, file, click.echo):
             layout = replace(layout, currency=profile.operator.currency)
         lifecycle.up(layout, click.echo, with_prometheus=prometheus, empty=empty, with_simulator=True)
-        with operator_caller(layout) as caller:
+        with calls.operator_caller(layout) as caller:
             has_demo, mode = demo.is_there(caller), documents.read_fraud_mode(caller)
     dashboard = grafana.up(layout, click.echo)
     if empty and has_demo:
         click.echo(
             f"this ledger already has the demo customers; set {HOME_VARIABLE} to a new folder to start without them"
         )
-    running = {name: services.addresses(layout, name)[0] for name in lifecycle.running(layout)}
+    running = {name: layout.addresses(name)[0] for name in lifecycle.running(layout)}
     output.result(home=layout.home, addresses=running, fraud_mode=mode, has_demo=has_demo, grafana=dashboard)
     if not output.is_json():
         _print_addresses(layout, mode, has_demo=has_demo, dashboard=dashboard)
 
 
 def _print_addresses(layout: Layout, mode: str, *, has_demo: bool, dashboard: str = "left out") -> None:
-    from cluster.operations import credentials, documents
-    from cluster.setup import edges, sandbox
-    from cluster.setup.config_files import operator_settings
-    from kibubu_shared.admin.nodes import processes
-
-    code = operator_settings(layout, EDGE)["service_code"]
+    code = config_files.operator_settings(layout, EDGE)["service_code"]
     click.echo(f"\n{current_operator().brand} is up.")
     click.echo(f"  nodes       {'  '.join(layout.api_addresses)}   (gRPC, mutual TLS)")
     click.echo(f"  USSD edge   http://{layout.edge_address}/ussd/africastalking")
@@ -117,26 +119,23 @@ def _print_addresses(layout: Layout, mode: str, *, has_demo: bool, dashboard: st
 
 
 def _print_rails(layout: Layout) -> None:
-    from cluster.setup.demo import CUSTOMERS, local_phone, local_units
-
-    url, phone = f"http://{layout.simulator_address}", local_phone(CUSTOMERS[0].value)
+    url, phone = f"http://{layout.simulator_address}", demo.local_phone(demo.CUSTOMERS[0].value)
     click.echo("\nThe simulator plays airtime, bills, a bank and other wallets (docs/operate/connector.md).")
     click.echo("Pay any of them from the phone, or let them pay Wanjiku and deposit an agent's float:")
-    click.echo(f"  curl -s {url}/bank/send -d to={phone} -d amount={local_units(700)}")
-    click.echo(f"  curl -s {url}/wallets/send -d to={phone} -d amount={local_units(300)}")
-    click.echo(f"  curl -s {url}/bank/deposit -d to='AGENT 20001' -d amount={local_units(5_000)}")
+    click.echo(f"  curl -s {url}/bank/send -d to={phone} -d amount={demo.local_units(700)}")
+    click.echo(f"  curl -s {url}/wallets/send -d to={phone} -d amount={demo.local_units(300)}")
+    click.echo(f"  curl -s {url}/bank/deposit -d to='AGENT 20001' -d amount={demo.local_units(5_000)}")
 
 
 def _print_demo(layout: Layout, code: str) -> None:
-    from cluster.operations.lifecycle import menu_of
-    from cluster.setup.demo import AGENTS, CUSTOMERS, local_phone, local_units
     from kibubu_client.phones import national
     from ussd_edge.menu.journeys import SEND
 
-    (payer, payee, third), amount = (local_phone(one.value) for one in CUSTOMERS), local_units(500)
-    text = "*".join([*menu_of(layout).keys_to(SEND), national(payee, layout.currency), str(amount), "2468"])
+    (payer, payee, third), amount = (demo.local_phone(one.value) for one in demo.CUSTOMERS), demo.local_units(500)
+    text = "*".join([*lifecycle.menu_of(layout).keys_to(SEND), national(payee, layout.currency), str(amount), "2468"])
     click.echo(f"  customers   Wanjiku {payer}, Otieno {payee}, Achieng {third}; PIN 2468")
-    click.echo(f"  agents      20001 ({local_phone(AGENTS[0].phone)}), 20002; till 123456, pay bill 888880; PIN 2468")
+    agent = demo.local_phone(demo.AGENTS[0].phone)
+    click.echo(f"  agents      20001 ({agent}), 20002; till 123456, pay bill 888880; PIN 2468")
     click.echo("\nTry:")
     click.echo(
         f"  curl -s http://{layout.edge_address}/ussd/africastalking -d sessionId=s1 -d serviceCode='{code}' "
@@ -148,8 +147,6 @@ def _print_demo(layout: Layout, code: str) -> None:
 @click.command(short_help="Stop the local cluster.")
 def down() -> None:
     """Stop the processes that `kibubu up` started."""
-    from cluster.operations import lifecycle
-
     with _clear_errors():
         stopped = lifecycle.down(_layout(), click.echo)
     output.result(None if stopped else "nothing was running", processes_stopped=stopped)
@@ -160,8 +157,6 @@ def down() -> None:
 @YES
 def kill(node: str, *, yes: bool) -> None:
     """Kill a node with SIGKILL, to simulate a crash."""
-    from kibubu_shared.admin.nodes import processes
-
     _confirm_outage(node, yes=yes)
     _act(processes.kill, node, "killed")
 
@@ -171,8 +166,6 @@ def kill(node: str, *, yes: bool) -> None:
 @YES
 def pause(node: str, *, yes: bool) -> None:
     """Suspend a node's process with SIGSTOP."""
-    from kibubu_shared.admin.nodes import processes
-
     _confirm_outage(node, yes=yes)
     _act(processes.pause, node, "paused")
 
@@ -181,15 +174,11 @@ def pause(node: str, *, yes: bool) -> None:
 @_NODE
 def resume(node: str) -> None:
     """Resume a node that `kibubu pause` suspended."""
-    from kibubu_shared.admin.nodes import processes
-
     _act(processes.resume, node, "resumed")
 
 
 def _confirm_outage(node: str, *, yes: bool) -> None:
     """Ask for confirmation if another node is already down. A cluster survives the loss of one node, but not two."""
-    from kibubu_shared.admin.nodes import processes
-
     files = {name: _layout().pid_file(name) for name in NODE_IDS}
     away = [name for name, file in files.items() if processes.find_process(file) is None or processes.is_paused(file)]
     if len(away) == 1 and node not in away:
@@ -206,8 +195,6 @@ def _act(action: Callable[[Path], bool], node: str, done: str) -> None:
 @_NODE
 def start(node: str) -> None:
     """Start a node that was killed, and wait until it answers."""
-    from cluster.operations import lifecycle
-
     layout = _layout()
     with _clear_errors(), usual_caller() as caller:
         started = lifecycle.start_node(layout, caller, node)
@@ -225,8 +212,6 @@ def start(node: str) -> None:
 @click.argument("nodes", nargs=-1)
 def restart(nodes: tuple[str, ...], command: str, *, rolling: bool) -> None:
     """Restart nodes without failing a request. A leader first transfers its leadership to another node."""
-    from kibubu_shared.admin.nodes import services
-
     if rolling == bool(nodes):
         raise click.ClickException("name the nodes, or pass --rolling for all of them")
     with _clear_errors(), usual_caller() as caller:

@@ -5,12 +5,25 @@ from __future__ import annotations
 import click
 
 from cluster import output
-from cluster.commands.shared_options import AMOUNT, AS, ID, IN_CURRENCY, SECRET, SECRET_HELP, alias, caller_as
+from cluster.commands.lazy import accounts, books, calls, ledger_pb2, payments, proposals
+from cluster.commands.shared_options import (
+    AMOUNT,
+    AS,
+    ID,
+    IN_CURRENCY,
+    SECRET,
+    SECRET_HELP,
+    alias,
+    caller_as,
+    pin_option,
+)
 from cluster.confirmation import YES, ask_to, confirm, confirm_at_terminal, will_ask
 from cluster.errors import refused, repeatable_with
 from cluster.output import fields_of
 from kibubu_client.currencies import currency_of_ledger
 from kibubu_shared.admin import progress
+from kibubu_shared.admin.ids import new_id
+from kibubu_shared.admin.layout import OPERATOR
 from kibubu_shared.admin.money import money, parse_amount_minor
 from kibubu_shared.admin.vocabulary import CODE_OPERATOR, PAYMENT_KINDS, REPEAT_MINUTES_MAX, STATUS_OK, STATUS_WAITS
 
@@ -20,10 +33,7 @@ from kibubu_shared.admin.vocabulary import CODE_OPERATOR, PAYMENT_KINDS, REPEAT_
 @click.argument("payer")
 @click.argument("payee", default="")
 @click.argument("amount_minor", metavar="[AMOUNT]", type=AMOUNT, default=None, required=False)
-@click.option(
-    "--pin", type=SECRET, envvar="KIBUBU_PIN", prompt=True, hide_input=True,
-    help=f"The payer's PIN. The command prompts for it unless KIBUBU_PIN is set. {SECRET_HELP}",
-)  # fmt: skip
+@pin_option("The payer's PIN. The command prompts for it unless KIBUBU_PIN is set.")
 @click.option("--reference", default="", help="The account number for a bill payment, or a note for a bank.")
 @click.option("--institution", default="", help="The ID of the biller, the bank or the other provider.")
 @click.option(
@@ -54,27 +64,21 @@ def pay(
     For utility, wallet and bank, PAYEE is the meter, phone or account number at --institution. For settle, give only
     PAYER and AMOUNT: the money goes to the payer's registered bank account.
     """
-    from cluster.operations import payments
     from kibubu_client.overdrafts import agree_to_borrow
-    from kibubu_shared.admin.ids import new_id
 
-    if (
-        kind in ("settle", "save", "unsave", "lock") and amount_minor is None and payee
-    ):  # The second argument is the amount.
+    # For these kinds, the second argument is the amount.
+    if kind in ("settle", "save", "unsave", "lock") and amount_minor is None and payee:
         context = click.get_current_context()
         argument = next(one for one in context.command.params if one.name == "amount_minor")
         payee, amount_minor = "", AMOUNT.convert(payee, argument, context)
-    with caller_as("operator") as caller:
+    with caller_as(OPERATOR) as caller:
         raw_id = payment_id or new_id()
         payment = payments.payment_of(kind, raw_id, payer, payee, currency, amount_minor or 0, reference, original, to)
         payment.institution = institution
         quote = payments.quote_for_retry(caller, payment) if payment_id else payments.quote(caller, payment)
         has_earlier = quote is not None and quote.HasField("earlier")
-        click.echo(
-            payments.quote_line(quote, payment)
-            if quote
-            else "this id was used before, so the payment will not be made twice"
-        )
+        repeated = "this id was used before, so the payment will not be made twice"
+        click.echo(payments.quote_line(quote, payment) if quote else repeated)
         if quote is not None and quote.borrow_minor:
             click.echo(f"{'borrows' if borrow else '--borrow would borrow'} {payments.loan_text(quote, currency)}")
             if borrow:
@@ -104,9 +108,7 @@ def stop_payment(payer: str, payment: str, currency: str) -> None:
 
     PAYER is the sender's phone number. PAYMENT is the receipt or ID of the pending payment.
     """
-    from cluster.operations import payments
-
-    with caller_as("operator") as caller:
+    with caller_as(OPERATOR) as caller:
         output.result(payments.stop(caller, payer, payment, currency))
 
 
@@ -117,16 +119,8 @@ def stop_payment(payer: str, payment: str, currency: str) -> None:
 @AS
 def repeat_rule(business: str, minutes: int, currency: str, person: str) -> None:
     """Refuse duplicate payments by BUSINESS (till:..., paybill:... or agent:...) within MINUTES. 0 removes the rule."""
-    from cluster.operations import payments
-    from kibubu_shared.admin.ids import new_id
-
     with caller_as(person) as caller:
-        output.result(
-            payments.set_repeat_rule(caller, new_id(), business, currency, minutes),
-            business=business,
-            currency=currency,
-            window_s=60 * minutes,
-        )
+        output.result(payments.set_repeat_rule(caller, business, currency, minutes))
 
 
 @click.command()
@@ -135,9 +129,7 @@ def repeat_rule(business: str, minutes: int, currency: str, person: str) -> None
 @click.option(
     "--id-number", type=SECRET, prompt="ID number", help=f"The number on the customer's document. {SECRET_HELP}"
 )
-@click.option(
-    "--pin", type=SECRET, envvar="KIBUBU_PIN", prompt=True, hide_input=True, help=f"The agent's PIN. {SECRET_HELP}"
-)
+@pin_option("The agent's PIN.")
 @IN_CURRENCY
 def check_id(agent: str, customer: str, id_number: str, pin: str, currency: str) -> None:
     """Check a customer's ID for a withdrawal.
@@ -145,9 +137,7 @@ def check_id(agent: str, customer: str, id_number: str, pin: str, currency: str)
     Use it after a withdrawal by CUSTOMER (a phone number) at AGENT (agent:... or a phone number) was refused with
     id_check_needed. The customer then withdraws again.
     """
-    from cluster.operations import payments
-
-    with caller_as("operator") as caller:
+    with caller_as(OPERATOR) as caller:
         output.result(payments.check_id(caller, agent, customer, currency, id_number, pin))
 
 
@@ -155,9 +145,7 @@ def check_id(agent: str, customer: str, id_number: str, pin: str, currency: str)
 @click.argument("customer")
 @click.argument("amount_minor", metavar="[AMOUNT]", type=AMOUNT, default=None, required=False)
 @click.option("--remove", is_flag=True, help="Remove the limit, after the same wait as for a higher one.")
-@click.option(
-    "--pin", type=SECRET, envvar="KIBUBU_PIN", prompt=True, hide_input=True, help=f"The customer's PIN. {SECRET_HELP}"
-)
+@pin_option("The customer's PIN.")
 @IN_CURRENCY
 def own_limit(customer: str, amount_minor: int | None, pin: str, currency: str, *, remove: bool) -> None:
     """Show or change a customer's own limit.
@@ -165,11 +153,9 @@ def own_limit(customer: str, amount_minor: int | None, pin: str, currency: str, 
     CUSTOMER is a phone number. AMOUNT limits cash and payments to new payees in 24 hours. A lower limit applies at
     once, and a higher one after a wait.
     """
-    from cluster.operations import payments
-
     if remove and amount_minor is not None:
         raise click.UsageError("Give either AMOUNT or --remove.")
-    with caller_as("operator") as caller:
+    with caller_as(OPERATOR) as caller:
         output.result(payments.own_limit(caller, customer, currency, 0 if remove else amount_minor, pin))
 
 
@@ -185,8 +171,6 @@ def reversal() -> None:
 @AS
 def list_(person: str) -> None:
     """List pending reversals, oldest first."""
-    from cluster.operations import payments
-
     with caller_as(person) as caller:
         output.wide_result(payments.reversals(caller))
 
@@ -203,9 +187,6 @@ def propose(original: str, amount_minor: str, payment_id: bytes | None, person: 
     ORIGINAL is the payment's receipt or ID. Without AMOUNT, everything not yet reversed is proposed. Another person
     must approve it.
     """
-    from cluster.operations import payments
-    from kibubu_shared.admin.ids import new_id
-
     raw_id = payment_id or new_id()
     with caller_as(person) as caller, repeatable_with(raw_id.hex()):
         output.result(payments.propose(caller, raw_id, original, amount_minor, return_fee=return_fee))
@@ -237,14 +218,12 @@ def reject(payment: str, person: str, *, yes: bool) -> None:
 
 
 def _decide(payment: str, person: str, *, release: bool, yes: bool) -> None:
-    from cluster.operations import payments
-
     with caller_as(person) as caller:
         if will_ask(yes=yes):
             plan, payment_id = payments.decision_plan(caller, payment, release=release)
             confirm(plan, yes=False)
         else:
-            payment_id = payments.id_named(caller, payment)
+            payment_id = payments.find_payment(caller, payment).payment_id
         output.result(payments.decide(caller, payment_id, release=release))
 
 
@@ -268,16 +247,9 @@ def transfer(
     Say why with --reason. A debit of a customer, an agent or a business gets a receipt, and both parties get an SMS.
     With --bank-reference, either DEBIT or CREDIT must be the issuance account, such as system:KES/issuance.
     """
-    from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
-
-    from cluster.operations import payments, proposals
-    from cluster.operations.accounts import find_account
-    from kibubu_shared.admin.ids import new_id
-    from kibubu_shared.admin.reports.books import party_text
-
     raw_id = transfer_id or new_id()
     with caller_as(person) as caller:
-        debit_account, credit_account = find_account(caller, debit), find_account(caller, credit)
+        debit_account, credit_account = accounts.find_account(caller, debit), accounts.find_account(caller, credit)
         currency = currency_of_ledger(debit_account.ledger)
         moved_minor = parse_amount_minor(amount_minor, currency)
         request = ledger_pb2.Transfer(
@@ -288,19 +260,15 @@ def transfer(
             ledger=debit_account.ledger,
             code=CODE_OPERATOR,
         )
-        parties = f"from {party_text(debit_account)} to {party_text(credit_account)}"
+        parties = f"from {books.party_text(debit_account)} to {books.party_text(credit_account)}"
         confirm_at_terminal(f"This moves {money(currency.letters, moved_minor)} {parties}.", yes=yes)
         output.result(id=raw_id, amount_minor=moved_minor, currency=currency.letters)
         with repeatable_with(raw_id.hex()):
             if bank_reference is not None:
-                output.result(
-                    payments.move_float(caller, raw_id, debit_account, credit_account, moved_minor, bank_reference)
-                )
+                report = payments.move_float(caller, raw_id, debit_account, credit_account, moved_minor, bank_reference)
+                output.result(report)
                 return
-            answer = caller.leader(
-                lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateTransfers,
-                ledger_pb2.CreateTransfersRequest(transfers=[request]),
-            )
+            answer = calls.ask_leader(caller, ledger_pb2.CreateTransfersRequest(transfers=[request]))
     result = answer.results[0]
     if result.status == STATUS_WAITS:
         output.result(proposals.pending_report(money(currency.letters, moved_minor), answer.proposal_id))
@@ -308,10 +276,6 @@ def transfer(
     if result.status != STATUS_OK:
         raise refused(result.status_name, "Status", moves_money=True)
     receipt = next(iter(answer.receipts), "")
-    output.result(
-        f"{currency.letters} {currency.plain(moved_minor)} moved at position {result.position}; {debit} has "
-        f"{currency.plain(result.debit_balance_minor)}, {credit} has {currency.plain(result.credit_balance_minor)}"
-        + (f"; receipt {receipt}" if receipt else ""),
-        receipt=receipt or None,
-        **fields_of(result),
-    )
+    text = f"{currency.letters} {currency.plain(moved_minor)} moved at position {result.position}; {debit} has "
+    text += f"{currency.plain(result.debit_balance_minor)}, {credit} has {currency.plain(result.credit_balance_minor)}"
+    output.result(text + (receipt and f"; receipt {receipt}"), receipt=receipt or None, **fields_of(result))

@@ -9,13 +9,14 @@ import click
 
 from cluster import output
 from cluster.commands.documents import ACCEPT_UNUSUAL
-from cluster.commands.shared_options import AS, caller_as
+from cluster.commands.lazy import initial_data
+from cluster.commands.shared_options import AS, FILE, caller_as
 from cluster.confirmation import YES, confirm_at_terminal
 from cluster.errors import expected
 from kibubu_client.operator import OperatorError, current_operator, operator_of, use_operator
 from kibubu_shared.admin.command_name import command_name
 
-_FILE = click.argument("file", type=click.Path(dir_okay=False, path_type=Path), default="profile.toml")
+_FILE = click.argument("file", type=FILE, default="profile.toml")
 
 
 @click.command(short_help="Create an operator profile for a country.")
@@ -98,9 +99,8 @@ def apply(file: Path, overwrite: tuple[str, ...], person: str, *, accept_unusual
     from cluster.operations.profiles import apply_profile
     from cluster.profile.files import check_profile
     from cluster.profile.reading import ProfileError, read_profile
-    from cluster.setup.initial_data import SeedError
 
-    with caller_as(person, ProfileError, SeedError) as caller:
+    with caller_as(person, ProfileError, initial_data.SeedError) as caller:
         found = read_profile(file)
         found.check_operator(current_operator())
         use_operator(found.operator)

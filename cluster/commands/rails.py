@@ -11,20 +11,46 @@ import click
 
 from cluster import output
 from cluster.commands.certificate import issue
-from cluster.commands.shared_options import AS, IN_CURRENCY, caller_as, cluster_errors, table_format_options
+from cluster.commands.imports import table_format_options
+from cluster.commands.lazy import (
+    accounts,
+    calls,
+    edges,
+    initial_data,
+    partner_payments,
+    products,
+    proposals,
+    rails_pb2,
+    reconciliation,
+)
+from cluster.commands.shared_options import AS, DAY, EXISTING_FILE, IN_CURRENCY, caller_as, cluster_errors
 from cluster.environment import existing_layout
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import CURRENCIES
 from kibubu_shared.admin.layout import OPERATOR
+from kibubu_shared.tables.problems import TableError
 
-_DAY = click.DateTime(["%Y-%m-%d"])
+_PAYMENT = click.argument("payment")
+_NAME = re.compile(r"[a-z][a-z0-9-]{0,19}")
 
 
-@click.command()
+@click.group()
+def rails() -> None:
+    """Review payments through banks and other outside partners.
+
+    The document `rails` names the partners and their routes. PAYMENT is a receipt or a payment ID."""
+
+
+def _propose(caller: calls.Caller, request: object) -> None:
+    proposal_id = calls.ask_leader(caller, request).proposal_id
+    output.result(reconciliation.approval_hint(proposal_id), proposal_id=proposal_id)
+
+
+@rails.command()
 @click.argument("partner")
-@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
-@click.option("--from", "first", type=_DAY, help="The statement's first day. The default is that of its oldest line.")
-@click.option("--to", "last", type=_DAY, help="The statement's last day. The default is that of its newest line.")
+@click.argument("file", type=EXISTING_FILE)
+@click.option("--from", "first", type=DAY, help="The statement's first day. The default is that of its oldest line.")
+@click.option("--to", "last", type=DAY, help="The statement's last day. The default is that of its newest line.")
 @click.option("--column", "columns", multiple=True, metavar="NAME=TITLE", help="Name a column, as in amount=Gross.")
 @click.option("--date-order", type=click.Choice(["day", "month", "year"]), help="Which comes first in 03/04/27.")
 @click.option("--time-zone", default="", help="The zone of the times, such as UTC. The default is the country's.")
@@ -45,32 +71,30 @@ def reconcile(
 
     FILE is a CSV or Excel file with all the payments of its days, and replaces any earlier statement of those days.
     No money moves."""
-    from cluster.operations import reconciliation as operations
     from kibubu_shared.admin.reconciliation import matching, statement
-    from kibubu_shared.tables.problems import TableError
 
     choices = {name: value for name, value in choices.items() if value}
     with caller_as(person, TableError) as caller:
-        lines, source = operations.read(file, currency, statement.Choices(statement.named_columns(columns), **choices))
+        chosen = statement.Choices(statement.named_columns(columns), **choices)
+        lines, source = reconciliation.read(file, currency, chosen)
         days = first.date() if first else None, last.date() if last else None
         result = matching.reconcile(caller, partner, currency, lines, source, *days, accept_unusual=accept_unusual)
-        output.wide_result(operations.reconciled(result, currency), pipe_width=200)
+        output.wide_result(reconciliation.reconciled(result, currency), pipe_width=200)
 
 
-@click.command()
+@rails.command()
 @click.option("--partner", default="", help="List only this partner's differences.")
 @IN_CURRENCY
 def differences(partner: str, currency: str) -> None:
     """List the open differences with partners' statements."""
-    from cluster.operations import reconciliation as operations
     from kibubu_shared.admin.reconciliation import matching
 
     with caller_as(OPERATOR) as caller:
         found = matching.differences(caller, currency, partner)
-        output.wide_result(output.Report(operations.table(found, currency), differences=found), pipe_width=200)
+        output.wide_result(output.Report(reconciliation.table(found, currency), differences=found), pipe_width=200)
 
 
-@click.command()
+@rails.command()
 @click.argument("ids", metavar="ID...", nargs=-1, required=True)
 @click.option(
     "--by", required=True, type=click.Choice(["customer", "operator", "nobody"]), help="Who pays or gets the money."
@@ -85,18 +109,14 @@ def settle(ids: tuple[str, ...], by: str, account: str, evidence: str, person: s
     changes until another person approves the proposal."""
     from kibubu.rails.v1 import reconciliation_pb2 as pb
 
-    from cluster.operations import reconciliation as operations
-    from cluster.operations.accounts import find_account
-
     with caller_as(person) as caller:
-        number = find_account(caller, account).account_number if account else 0
+        number = accounts.find_account(caller, account).account_number if account else 0
         who = pb.SettledBy.Value(f"SETTLED_BY_{by.upper()}")
         each = [pb.Settlement(difference_id=one, by=who, account_number=number) for one in ids]
-        proposal_id = operations.propose(caller, each, evidence)
-        output.result(operations.approval_hint(proposal_id), proposal_id=proposal_id)
+        _propose(caller, pb.ProposeSettlementRequest(settlements=each, reason=evidence))
 
 
-@click.command()
+@rails.command()
 @click.option(
     "--statement", "statements", multiple=True, metavar="PARTNER=FILE",
     help="A partner's statement of the lost days. FILE is `none` if the partner has no payments on them.",
@@ -110,24 +130,9 @@ def recover(statements: tuple[str, ...], person: str, **options: bool) -> None:
 
     It compares the lost period with each partner's statement, proposes to book the differences, and resumes the jobs.
     It stops where a file or an approval is missing. Run it again to continue."""
-    from cluster.operations import reconciliation as operations
-
     files = {name: file for name, _, file in (one.partition("=") for one in statements)}
     with caller_as(person) as caller:
-        output.result(operations.recover(caller, files, **options))
-
-
-_RECONCILIATION_COMMANDS = reconcile, differences, settle, recover
-
-
-_PAYMENT = click.argument("payment")
-
-
-@click.group(commands=_RECONCILIATION_COMMANDS)
-def rails() -> None:
-    """Review payments through banks and other outside partners.
-
-    The document `rails` names the partners and their routes. PAYMENT is a receipt or a payment ID."""
+        output.result(reconciliation.recover(caller, files, **options))
 
 
 @rails.command()
@@ -135,20 +140,16 @@ def rails() -> None:
 @click.option("--review", is_flag=True, help="List only the payments that need review.")
 def pending(partner: str, *, review: bool) -> None:
     """List the payments that have not ended or need review."""
-    from cluster.operations import rails as operations
-
     with caller_as(OPERATOR) as caller:
-        output.wide_result(operations.pending(caller, partner, only_review=review), pipe_width=200)
+        output.wide_result(partner_payments.pending(caller, partner, only_review=review), pipe_width=200)
 
 
 @rails.command()
 @_PAYMENT
 def show(payment: str) -> None:
     """Show an outgoing payment and its history."""
-    from cluster.operations import rails as operations
-
     with caller_as(OPERATOR) as caller:
-        output.result(operations.shown(caller, payment))
+        output.result(partner_payments.shown(caller, payment))
 
 
 @rails.command()
@@ -163,10 +164,12 @@ def resolve(payment: tuple[str, ...], resolution: str, evidence: str, tokens: tu
     `delivered` charges the payer, and `refund` releases the reserved money. `close` ends the review of a payment that
     was corrected by hand. `delivered --token` also works for a settled payment. Nothing changes
     until another person approves the proposal."""
-    from cluster.operations import rails as operations
-
     with caller_as(person) as caller:
-        output.result(operations.propose(caller, payment, resolution, evidence, tokens))
+        first, *more = (partner_payments.get_payment(caller, name).payment.payment_id for name in payment)
+        request = rails_pb2.ProposeResolutionRequest(payment_id=first, more_payment_ids=more, tokens=tokens)
+        request.resolution = rails_pb2.Resolution.Value(f"RESOLUTION_{resolution.upper()}")
+        request.reason = evidence
+        _propose(caller, request)
 
 
 @rails.command()
@@ -177,30 +180,27 @@ def cancel(payment: str, evidence: str, person: str) -> None:
     """Cancel an unsent payment, and refund the payer.
 
     This takes effect at once, without a second approver."""
-    from cluster.operations import rails as operations
-
     with caller_as(person) as caller:
-        output.result(operations.cancel(caller, payment, evidence))
+        one = partner_payments.get_payment(caller, payment).payment
+        calls.ask_leader(caller, rails_pb2.CancelOutgoingPaymentRequest(payment_id=one.payment_id, reason=evidence))
+        amount = partner_payments.amount_of(one)
+        output.result(f"Cancelled {one.receipt}. The payer has {amount} and any fee back.", receipt=one.receipt)
 
 
 @rails.command()
 @click.argument("partner")
-@click.option(
-    "--day", type=click.DateTime(["%Y-%m-%d"]), help="The day in the currency's country. The default is yesterday."
-)
+@click.option("--day", type=DAY, help="The day in the currency's country. The default is yesterday.")
 @click.option("--current", is_flag=True, help="List the payments made on that day instead, in their current states.")
 @IN_CURRENCY
 def report(partner: str, day: datetime | None, currency: str, *, current: bool) -> None:
     """List what was booked with a partner on one day.
 
     The list of a past day never changes. JSON output has it as `entries`, beside the fields of --current."""
-    from cluster.operations import rails as operations
-
     with caller_as(OPERATOR) as caller:
         day = day or datetime.now(clock_of(currency).zone) - timedelta(days=1)
-        shown = (operations.report if current else operations.booked)(caller, partner, currency, day.date())
+        shown = (partner_payments.report if current else partner_payments.booked)(caller, partner, currency, day.date())
         if output.is_json() and not current:
-            shown.fields |= operations.report(caller, partner, currency, day.date()).fields
+            shown.fields |= partner_payments.report(caller, partner, currency, day.date()).fields
         output.wide_result(shown, pipe_width=200)
 
 
@@ -208,10 +208,8 @@ def report(partner: str, day: datetime | None, currency: str, *, current: bool) 
 @IN_CURRENCY
 def suspense(currency: str) -> None:
     """List the incoming payments that could not be credited."""
-    from cluster.operations import rails as operations
-
     with caller_as(OPERATOR) as caller:
-        output.wide_result(operations.in_suspense(caller, currency), pipe_width=200)
+        output.wide_result(partner_payments.in_suspense(caller, currency), pipe_width=200)
 
 
 @rails.command()
@@ -224,21 +222,18 @@ def allocate(incoming_id: str, account: str, evidence: str, person: str) -> None
 
     ID comes from `rails suspense`. ACCOUNT is a phone number, a name such as agent:20001, or `sender` after you have
     returned the money through the partner. Nothing changes until another person approves the proposal."""
-    from cluster.operations import rails as operations
-    from cluster.operations.accounts import AccountNameError
-
-    with caller_as(person, AccountNameError) as caller:
-        output.result(operations.allocate(caller, incoming_id, account, evidence))
+    with caller_as(person) as caller:
+        number = 0 if account == "sender" else accounts.find_account(caller, account).account_number
+        request = rails_pb2.ProposeAllocationRequest(incoming_id=incoming_id, account_number=number, reason=evidence)
+        _propose(caller, request)
 
 
 @rails.command()
 @IN_CURRENCY
 def incoming(currency: str) -> None:
     """List the incoming payments that need review."""
-    from cluster.operations import rails as operations
-
     with caller_as(OPERATOR) as caller:
-        output.wide_result(operations.incoming_in_review(caller, currency), pipe_width=200)
+        output.wide_result(partner_payments.incoming_in_review(caller, currency), pipe_width=200)
 
 
 @rails.command("resolve-incoming")
@@ -252,10 +247,13 @@ def resolve_incoming(incoming_id: str, resolution: str, evidence: str, deposit: 
 
     ID comes from `rails incoming`. `release` and `cancel` end a provisional credit. `recover` takes a shortfall from
     the payee, `write-off` pays it from fee revenue, and `close` moves no money. Another person must approve."""
-    from cluster.operations import rails as operations
-
+    name = f"INCOMING_RESOLUTION_{resolution.upper().replace('-', '_')}"
+    chosen = rails_pb2.IncomingResolution.Value(name)
+    request = rails_pb2.ProposeIncomingResolutionRequest(
+        incoming_id=incoming_id, resolution=chosen, reason=evidence, deposit_reference=deposit
+    )
     with caller_as(person) as caller:
-        output.result(operations.resolve_incoming(caller, incoming_id, resolution, evidence, deposit))
+        _propose(caller, request)
 
 
 @rails.command("bank-account")
@@ -269,20 +267,21 @@ def bank_account(account: str, bank: str, number: str, holder: str, person: str,
     """Show or change a business's or an agent's bank account.
 
     ACCOUNT is a name such as till:123456. A change takes effect when another person approves it."""
-    from cluster.operations import rails as operations
-    from cluster.operations.accounts import AccountNameError
-
     given = bank, number, holder
     if any(given) and (remove or not all(given)):
         raise click.UsageError("give either --remove, or all of --bank, --number and --holder")
-    with caller_as(person, AccountNameError) as caller:
+    with caller_as(person) as caller:
+        owner = accounts.find_account(caller, account).account_number
         if remove or any(given):
-            output.result(operations.change_bank_account(caller, account, *given))
+            new = None if remove else rails_pb2.BankAccount(institution=bank, account=number, name=holder)
+            _propose(caller, rails_pb2.ProposeBankAccountRequest(account_number=owner, bank_account=new))
+            return
+        own = calls.ask_leader(caller, rails_pb2.GetBankAccountRequest(account_number=owner)).bank_account
+        if own.account:
+            at = own.institution_name or f"{own.institution}, which is no longer in the document `rails`"
+            output.result(f"{account} settles to account {own.account} of {own.name} at {at}.", bank_account=own)
         else:
-            output.result(operations.bank_account(caller, account))
-
-
-_NAME = re.compile(r"[a-z][a-z0-9-]{0,19}")
+            output.result(f"{account} has no registered bank account.", bank_account=None)
 
 
 def _checked_name(context: click.Context, parameter: click.Parameter, name: str) -> str:
@@ -313,13 +312,9 @@ def open_account(name: str, kind: str, currency: str | None, person: str, *, pre
     With a settlement account, this also opens the currency's suspense account. If overdrafts need a second approver,
     the command prints the proposal that another operator must approve.
     """
-    from cluster.operations import proposals
-    from cluster.setup import products
-    from cluster.setup.initial_data import SeedError
-
     if prefunded and kind == "airtime":
         raise click.UsageError("--prefunded: needs --kind settlement, because an airtime partner sends no money")
-    with cluster_errors(SeedError), caller_as(person) as caller:
+    with cluster_errors(initial_data.SeedError), caller_as(person) as caller:
         currency = currency or existing_layout().currency
         own = products.airtime_account(name, currency)
         if kind == "settlement":
@@ -337,7 +332,5 @@ def certificate(name: str) -> None:
     """Issue the certificate of the connector NAME.
 
     An existing one is renewed if it expires soon. This needs the CA's key."""
-    from cluster.setup.edges import CONNECTOR_ROLE
-
-    text, fields = issue(CONNECTOR_ROLE, name)
+    text, fields = issue(edges.CONNECTOR_ROLE, name)
     output.result(text, **fields)

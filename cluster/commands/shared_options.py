@@ -1,4 +1,4 @@
-"""Provides what the commands share: options, parameter types (amounts, dates, secrets, tables) and connections."""
+"""Provides what the commands share: options, parameter types (amounts, dates, secrets, files) and connections."""
 
 from __future__ import annotations
 
@@ -7,24 +7,21 @@ import copy
 import functools
 import re
 import sys
-from collections.abc import Callable, Iterator, Mapping
-from datetime import date, datetime
+from collections.abc import Callable, Iterable, Iterator
+from datetime import UTC, date, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
-from cluster import output
+from cluster.commands.lazy import accounts, calls, certificates, processes
 from cluster.environment import existing_layout, home_currency
 from cluster.errors import expected
 from kibubu_client.currencies import CURRENCIES
-from kibubu_shared.admin.layout import OPERATOR, LayoutError
+from kibubu_client.errors import KibubuError
+from kibubu_shared.admin.ids import id_of
+from kibubu_shared.admin.layout import OPERATOR, Layout, LayoutError
 from kibubu_shared.admin.money import AmountError, parse_amount_minor
-
-if TYPE_CHECKING:
-    from kibubu_shared.admin.calls import Caller
-    from kibubu_shared.tables.header import Column
-    from kibubu_shared.tables.table import Line, Table
 
 _NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,19}", re.ASCII)
 AS = click.option(
@@ -35,6 +32,31 @@ AS = click.option(
     help="Act as this person, with their operator certificate. A local cluster creates it if needed.",
 )
 AUTHOR = click.option("--author", default="", help="The author that older nodes record. Newer nodes record --as.")
+
+
+PATH = click.Path(path_type=Path)
+FILE = click.Path(dir_okay=False, path_type=Path)
+EXISTING_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
+Decorator = Callable[[Callable[..., None]], Callable[..., None]]
+
+
+def number_option(*names: str, within: tuple[int, int | None], default: int, **settings: Any) -> Decorator:
+    """Return an option for a whole number in a range, whose default the help shows."""
+    return click.option(*names, type=click.IntRange(*within), default=default, show_default=True, **settings)
+
+
+def wait_option(default_s: int, text: str) -> Decorator:
+    return number_option("--wait", "wait_s", within=(0, None), default=default_s, metavar="SECONDS", help=text)
+
+
+def pin_option(description: str) -> Decorator:
+    text = f"{description} {SECRET_HELP}"
+    return click.option("--pin", type=SECRET, envvar="KIBUBU_PIN", prompt=True, hide_input=True, help=text)
+
+
+def combined(*options: Decorator) -> Decorator:
+    """Return one decorator that adds all these options, in this order."""
+    return lambda command: functools.reduce(lambda inner, option: option(inner), reversed(options), command)
 
 
 class _Amount(click.ParamType[int]):
@@ -57,8 +79,6 @@ class _Id(click.ParamType[bytes]):
     name = "id"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> bytes:
-        from kibubu_shared.admin.ids import id_of
-
         try:
             return id_of(value)
         except ValueError as error:
@@ -66,10 +86,8 @@ class _Id(click.ParamType[bytes]):
 
 
 def _home_currency() -> str:
-    try:
+    with expected(LayoutError):
         return home_currency()
-    except LayoutError as error:
-        raise click.ClickException(str(error)) from error
 
 
 AMOUNT, ID = _Amount(), _Id()
@@ -82,15 +100,13 @@ IN_CURRENCY = click.option(
 
 
 def cluster_errors(*more: type[Exception]) -> contextlib.AbstractContextManager[None]:
-    from cluster.operations.accounts import AccountNameError
-    from kibubu_client.errors import KibubuError
     from kibubu_shared.admin.access.certificate_authority import CertificateError
 
-    return expected(AccountNameError, AmountError, KibubuError, CertificateError, LayoutError, OSError, *more)
+    return expected(accounts.AccountNameError, AmountError, KibubuError, CertificateError, LayoutError, OSError, *more)
 
 
 @contextlib.contextmanager
-def caller_as(person: str, *more: type[Exception]) -> Iterator[Caller]:
+def caller_as(person: str, *more: type[Exception]) -> Iterator[calls.Caller]:
     """Yield a connection as this person. Expected errors, and those in `more`, become one-line messages."""
     if not _NAME.fullmatch(person):
         raise click.ClickException(f"--as: must be 1 to 20 lowercase letters, digits and -, is {person!r}")
@@ -99,20 +115,17 @@ def caller_as(person: str, *more: type[Exception]) -> Iterator[Caller]:
 
 
 @contextlib.contextmanager
-def usual_caller(*more: type[Exception]) -> Iterator[Caller]:
+def usual_caller(*more: type[Exception]) -> Iterator[calls.Caller]:
     """Yield a connection with the default operator certificate. This needs neither the CA's key nor a writable home."""
     with cluster_errors(*more), _connect(None) as caller:
         yield caller
 
 
-def _connect(person: str | None) -> Caller:
-    from kibubu_shared.admin.access.certificates import ensure_certificates
-    from kibubu_shared.admin.calls import operator_caller
-
+def _connect(person: str | None) -> calls.Caller:
     layout = existing_layout()
     if person and layout.is_local:
-        ensure_certificates(layout.certificates, [(OPERATOR, person)])
-    return operator_caller(layout, person or OPERATOR)
+        certificates.ensure_certificates(layout.certificates, [(OPERATOR, person)])
+    return calls.operator_caller(layout, person or OPERATOR)
 
 
 DAY_MIN, DAY_MAX = date(1970, 1, 2), date(2261, 12, 31)  # The ledger stores nanoseconds since 1970 in 63 bits.
@@ -120,13 +133,18 @@ DAY = click.DateTime(["%Y-%m-%d"])
 
 
 def day_of(option: str, moment: datetime | None) -> date | None:
-    return _countable(option, moment).date() if moment else None
+    return _in_range(option, moment).date() if moment else None
+
+
+def utc_ns(moment: datetime | None) -> int:
+    """Return the nanoseconds of a time that was given in UTC, or 0 if none was given."""
+    return int(moment.replace(tzinfo=UTC).timestamp()) * 10**9 if moment else 0
 
 
 def moment_of(option: str, text: str) -> datetime:
     for form in ("%Y-%m-%d", "%Y-%m-%d %H:%M", "%Y-%m-%d %H:%M:%S"):
         try:
-            return _countable(option, datetime.strptime(text, form))  # noqa: DTZ007
+            return _in_range(option, datetime.strptime(text, form))  # noqa: DTZ007
         except ValueError:
             continue
     raise click.ClickException(
@@ -134,15 +152,11 @@ def moment_of(option: str, text: str) -> datetime:
     )
 
 
-def _countable(option: str, moment: datetime) -> datetime:
+def _in_range(option: str, moment: datetime) -> datetime:
     if not DAY_MIN <= moment.date() <= DAY_MAX:
         raise click.ClickException(f"{option}: must be from {DAY_MIN} to {DAY_MAX}, is {moment.date()}")
     return moment
 
-
-# Reads PINs and other secrets from a prompt, an environment variable, standard input (`-`) or an argument.
-#
-# Other users of the machine can see an argument in the process list until the command has started and overwritten it.
 
 FROM_INPUT = "-"
 SECRET_HELP = "Pass - to read it from standard input; other users of this machine may briefly see an argument."
@@ -151,6 +165,11 @@ _ARGUMENTS_AT = 48 - 3
 
 
 class _Secret(click.ParamType[str]):
+    """A PIN or another secret, from a prompt, an environment variable, standard input (`-`) or an argument.
+
+    Other users of the machine can see an argument in the process list until the command has started and overwritten it.
+    """
+
     name = "text"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
@@ -184,66 +203,6 @@ def hide_secret(secret: str) -> bool:
     return True
 
 
-TABLE_FILE = click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
-TABLE_ERRORS = click.option(
-    "--errors", type=click.Path(dir_okay=False, path_type=Path),
-    help="Continue with the valid lines, and write the invalid ones to this CSV to correct and submit "
-    "separately.",
-)  # fmt: skip
-_MARKS = {"point": ".", "comma": ","}
-
-
-def table_format_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Add --sheet, --decimal-mark and --encoding to a command, which receives them together as `saved`."""
-
-    @click.option("--sheet", default="", help="The sheet to read, if several sheets have the required columns.")
-    @click.option(
-        "--decimal-mark", type=click.Choice(list(_MARKS)), help="The decimal mark, if the file leaves it ambiguous."
-    )
-    @click.option("--encoding", default="", help="The file's encoding, if it is neither Unicode nor Windows-1252.")
-    @functools.wraps(command)
-    def with_saved(*, sheet: str, decimal_mark: str | None, encoding: str, **others: Any) -> None:
-        from kibubu_shared.tables.table import ReadOptions
-
-        command(saved=ReadOptions(encoding, _MARKS.get(decimal_mark or "", ""), sheet), **others)
-
-    return with_saved
-
-
-def check_lines(table: Table, file: Path, errors: Path | None) -> None:
-    """Raise TableError if any line is invalid and --errors was not given. Call this before changing anything."""
-    from kibubu_shared.tables.problems import TableError, quoted
-
-    if errors is not None and errors.exists() and errors.samefile(file):
-        raise TableError("--errors: must not be the input file")
-    if unread := [quoted(title) for title in table.unread().values() if title]:
-        click.echo(f"columns that are not read: {', '.join(unread)}", err=True)
-    output.result(wrong_lines=sorted(table.refused()))
-    if table.problems and errors is None:
-        raise TableError(
-            f"{table.error()}\nnothing was changed: correct these {len(table.refused()):,} lines, or skip them"
-            " and get a copy of them with --errors FILE.csv"
-        )
-
-
-def report_invalid_lines(table: Table, errors: Path | None, added: Mapping[Column, Callable[[Line], str]]) -> None:
-    """Write any invalid lines to the --errors file, or raise TableError if that option was not given."""
-    from kibubu_shared.admin.atomic_file import atomic_path
-
-    output.result(wrong_lines=sorted(table.refused()))
-    if errors is None or not table.problems:
-        table.check()
-        return
-    click.echo(table.error(), err=True)
-    # Excel reads a file as UTF-8 only if it has a byte order mark.
-    with atomic_path(errors) as partial, partial.open("w", encoding="utf-8-sig", newline="") as file:
-        table.write_errors(file, added)
-    output.result(
-        f"{len(table.refused()):,} lines are left out: correct them in {errors}, and submit that file",
-        errors_file=errors,
-    )
-
-
 def alias(command: click.Command, old_name: str) -> click.Command:
     """Return a hidden copy of the command under its old name, and mention that name in the command's help."""
     duplicate = copy.copy(command)
@@ -251,3 +210,8 @@ def alias(command: click.Command, old_name: str) -> click.Command:
     duplicate.params = list(command.params)  # The root adds the common options to each command.
     command.epilog = f"The earlier name `{old_name}` also works."
     return duplicate
+
+
+def require_stopped(layout: Layout, names: Iterable[str]) -> None:
+    if running := [name for name in names if processes.find_process(layout.pid_file(name))]:
+        raise click.ClickException(f"{', '.join(running)} still running; stop the cluster with `kibubu down` first")

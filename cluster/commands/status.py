@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import sys
 from collections.abc import Sequence
@@ -11,11 +12,13 @@ from pathlib import Path
 import click
 
 from cluster import output
-from cluster.commands.shared_options import cluster_errors, usual_caller
+from cluster.commands.lazy import health, host_plan, inspection, processes
+from cluster.commands.shared_options import EXISTING_FILE, cluster_errors, number_option, usual_caller
 from cluster.environment import existing_layout
 from cluster.errors import CommandError, expected
 from kibubu_shared.admin.layout import CLUSTER_VARIABLE, HOME_VARIABLE, REVIEW, LayoutError
 
+_SERVICE_ALIASES = {"console": REVIEW}
 _PASSES_S = 1.0  # `status` does not report trouble that ends within this time
 
 
@@ -27,22 +30,18 @@ def status(*, check: bool) -> None:
     For each node this shows the role, term, log positions, lag, hash, transfers per second and storage. It also shows
     which other processes are running and whether payments succeed.
     """
-    from cluster.operations import inspection
-    from kibubu_shared.admin.nodes import processes
-    from kibubu_shared.admin.nodes.health import node_statuses, setting_lines, wait_for_healthy_nodes
-
     with usual_caller() as caller:
         layout = existing_layout()
-        found = node_statuses(layout, caller)
+        found = health.node_statuses(layout, caller)
         output.result(inspection.status_table(layout, found), nodes=found)
         output.result(inspection.services_line(layout))
-        problems = [*map(str, wait_for_healthy_nodes(layout, caller, _PASSES_S)), *setting_lines(found)]
+        remaining = health.wait_for_healthy_nodes(layout, caller, _PASSES_S)
+        problems = [*map(str, remaining), *health.setting_lines(found)]
     if layout.is_local:
         output.result(running=[name for name in layout.services if processes.find_process(layout.pid_file(name))])
     payments = inspection.payments_line(found)
-    output.result(
-        "\n".join([*problems, payments]), ok=not problems, problems=problems, payments=payments.partition(": ")[2]
-    )
+    output.result("\n".join([*problems, payments]), ok=not problems, problems=problems)
+    output.result(payments=payments.partition(": ")[2])
     if check and problems:
         sys.exit(1)
 
@@ -50,8 +49,6 @@ def status(*, check: bool) -> None:
 @click.command(short_help="Recompute balances and hashes, and compare the nodes.")
 def verify() -> None:
     """Recompute every balance and the hash chain on every node, and compare the nodes."""
-    from cluster.operations import inspection
-
     with usual_caller() as caller:
         verdict = inspection.verify(existing_layout(), caller, click.echo)
     output.result(ok=verdict.ok, problems=verdict.problems, nodes=verdict.answers)
@@ -72,7 +69,7 @@ def is_on_host() -> bool:
 
 @click.command(short_help="Check the installation, and say how to fix each problem.")
 @click.option(
-    "--plan", "plan_file", type=click.Path(path_type=Path, exists=True, dir_okay=False),
+    "--plan", "plan_file", type=EXISTING_FILE,
     help="With --cluster: the plan that lists the processes. The default is plan.toml beside the cluster's file.",
 )  # fmt: skip
 def doctor(plan_file: Path | None) -> None:
@@ -85,13 +82,12 @@ def doctor(plan_file: Path | None) -> None:
     from cluster.host import doctor as checks
     from cluster.host import services
     from cluster.host.checking import PROBLEM
-    from cluster.host.plan import read_plan
 
     with cluster_errors():
         layout = None if is_on_host() else existing_layout()
         if layout is not None and not layout.is_local:
             usual = layout.home / "plan.toml"
-            plan = read_plan(plan_file or usual) if plan_file or usual.exists() else None
+            plan = host_plan.read_plan(plan_file or usual) if plan_file or usual.exists() else None
             findings = checks.of_remote_cluster(layout, plan)
         elif plan_file is not None:
             raise click.UsageError("--plan: needs --cluster")
@@ -104,15 +100,16 @@ def doctor(plan_file: Path | None) -> None:
         raise CommandError(f"found problems with: {', '.join(failed)}")
 
 
-_SERVICE_ALIASES = {"console": REVIEW}
-
-
 @click.command(short_help="Print the logs of the processes.")
 @click.argument("services", nargs=-1)
-@click.option(
-    "-n", "--lines", "count", type=click.IntRange(0), default=20, show_default=True,
+@number_option(
+    "-n",
+    "--lines",
+    "count",
+    within=(0, None),
+    default=20,
     help="Start with this many lines of each log, or of the journal on a host.",
-)  # fmt: skip
+)
 @click.option("-f", "--follow", is_flag=True, help="Go on printing new lines until Ctrl-C.")
 def logs(services: tuple[str, ...], count: int, *, follow: bool) -> None:
     """Print the last log lines of SERVICES, such as n1 or edge, or of all services.
@@ -149,7 +146,6 @@ def _print_local_logs(wanted: Sequence[str], count: int, *, follow: bool) -> Non
 
 
 def _print_host_logs(wanted: Sequence[str], count: int, *, follow: bool) -> None:
-    import json
     import subprocess
 
     from cluster.host import bundle, services
@@ -158,9 +154,8 @@ def _print_host_logs(wanted: Sequence[str], count: int, *, follow: bool) -> None
     manifest = bundle.installed(services.ROOT)
     own = manifest.services if manifest else []
     backups = [name for name, service in (("backup", "node"), ("console-backup", REVIEW)) if service in own]
-    command = journal_command(
-        _chosen_services(wanted, [*own, *backups]), count, follow=follow, as_json=output.is_json()
-    )
+    names = _chosen_services(wanted, [*own, *backups])
+    command = journal_command(names, count, follow=follow, as_json=output.is_json())
     output.begin_stream()
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, errors="replace") as journal:
         try:

@@ -11,32 +11,33 @@ from typing import TYPE_CHECKING
 import click
 
 from cluster import output
-from cluster.commands.shared_options import (
-    AS,
-    DAY,
-    IN_CURRENCY,
-    SECRET,
-    SECRET_HELP,
-    TABLE_ERRORS,
-    TABLE_FILE,
-    caller_as,
-    check_lines,
-    day_of,
-    report_invalid_lines,
-    table_format_options,
+from cluster.commands.imports import TABLE_ERRORS, TABLE_FILE, check_lines, report_invalid_lines, table_format_options
+from cluster.commands.lazy import (
+    accounts,
+    calls,
+    initial_data,
+    overdraft_pb2,
+    overdrafts,
+    payments,
+    products,
+    proposals,
 )
+from cluster.commands.shared_options import AS, DAY, IN_CURRENCY, caller_as, combined, day_of, pin_option
 from cluster.confirmation import YES, confirm
+from cluster.output import fields_of
 from kibubu_client.country_clock import clock_of
+from kibubu_shared.admin.ids import new_id
 from kibubu_shared.admin.layout import OPERATOR
 from kibubu_shared.admin.money import money
+from kibubu_shared.tables.problems import TableError
 
 if TYPE_CHECKING:
     from kibubu_shared.tables.table import ReadOptions
 
-_PIN = click.option(
-    "--pin", type=SECRET, envvar="KIBUBU_PIN", prompt=True, hide_input=True,
-    help=f"The customer's PIN. The command prompts for it unless KIBUBU_PIN is set. {SECRET_HELP}",
-)  # fmt: skip
+_PIN = pin_option("The customer's PIN. The command prompts for it unless KIBUBU_PIN is set.")
+
+
+_CUSTOMER = combined(click.argument("phone"), _PIN, IN_CURRENCY)
 
 
 @click.group(short_help="Manage overdrafts and report debts.")
@@ -62,13 +63,9 @@ def limits(
     Customers who are not listed keep their limits. While maker-checker is on, the lender's API key is needed."""
     from kibubu.business.v1.common_pb2 import Credential
 
-    from kibubu_shared.admin import overdrafts
-    from kibubu_shared.admin.calls import ask_leader
-    from kibubu_shared.tables.problems import TableError
-
     credential = Credential(key_id=key_id, secret=os.environ.get("KIBUBU_API_SECRET", "")) if key_id else None
     with caller_as(person, TableError) as caller:
-        ask = partial(ask_leader, caller)
+        ask = partial(calls.ask_leader, caller)
         table, rows = overdrafts.check_limits(ask, file, saved, currency, credential)
         check_lines(table, file, errors)
         total = money(currency, sum(limit.limit_minor for _, limit in rows))
@@ -83,25 +80,14 @@ def limits(
 @IN_CURRENCY
 def report(currency: str, *, overdue: bool) -> None:
     """List the outstanding debts, overdue ones first."""
-    from kibubu_shared.admin import overdrafts
-    from kibubu_shared.admin.calls import ask_leader
-
     with caller_as(OPERATOR) as caller:
-        found = overdrafts.report(partial(ask_leader, caller), currency, only_debts=True)
+        found = overdrafts.report(partial(calls.ask_leader, caller), currency, only_debts=True)
     debts, lines = [], []
     for one in found.overdrafts:
         if one.is_overdue or not overdue:
             due = str(clock_of(currency).date_of(one.due_time_ns - 1))
-            debts.append(
-                {
-                    "msisdn": one.msisdn,
-                    "owed_minor": one.owed_minor,
-                    "due": due,
-                    "is_overdue": one.is_overdue,
-                    "customer_id": one.account_number,
-                    "days_overdue": one.days_overdue,
-                }
-            )
+            debt = {"msisdn": one.msisdn, "owed_minor": one.owed_minor, "due": due, "is_overdue": one.is_overdue}
+            debts.append(debt | {"customer_id": one.account_number, "days_overdue": one.days_overdue})
             owed, late = money(currency, one.owed_minor), "  overdue" * one.is_overdue
             lines.append(f"#{one.account_number:<9} {one.msisdn:<15} {owed:>18}  due {due}{late}")
     lines.append(
@@ -120,15 +106,11 @@ def loan_book(first: datetime, last: datetime, currency: str) -> None:
     """Show how the debts changed in a period, and the arrears by age.
 
     The JSON output also has a line for each customer."""
-    from cluster.output import fields_of
-    from kibubu_shared.admin import overdrafts
-    from kibubu_shared.admin.calls import ask_leader
-
     first_day, last_day = day_of("--from", first), day_of("--to", last)
     if not (first_day and last_day and first_day <= last_day):
         raise click.UsageError("--to: must not be before --from")
     with caller_as(OPERATOR) as caller:
-        book = overdrafts.loan_book(partial(ask_leader, caller), currency, first_day, last_day)
+        book = overdrafts.loan_book(partial(calls.ask_leader, caller), currency, first_day, last_day)
     shown = book.totals_minor | {f"{one.days} days overdue": one.owed_minor for one in book.arrears}
     output.result(
         "\n".join(f"{name.replace('_', ' '):<20} {money(currency, minor):>20}" for name, minor in shown.items()),
@@ -148,41 +130,27 @@ def write_off(account: str, cause: str, person: str) -> None:
 
     ACCOUNT is a phone number, or # and the customer ID. When another person approves, the debt and the limit become
     zero."""
-    from kibubu.overdraft.v1 import overdraft_pb2 as pb
-
-    from cluster.operations import proposals
-    from cluster.operations.accounts import AccountNameError, find_account
-    from kibubu_shared.admin.calls import ask_leader
-    from kibubu_shared.admin.ids import new_id
-
-    with caller_as(person, AccountNameError) as caller:
-        request = pb.ProposeWriteOffRequest(request_id=new_id(), cause=pb.Cause.Value(f"CAUSE_{cause.upper()}"))
-        request.account_number = find_account(caller, account).account_number
-        output.result(proposals.pending_report("The write-off", ask_leader(caller, request).proposal_id))
+    with caller_as(person) as caller:
+        request = overdraft_pb2.ProposeWriteOffRequest(request_id=new_id())
+        request.cause = overdraft_pb2.Cause.Value(f"CAUSE_{cause.upper()}")
+        request.account_number = accounts.find_account(caller, account).account_number
+        output.result(proposals.pending_report("The write-off", calls.ask_leader(caller, request).proposal_id))
 
 
 @overdraft.command()
-@click.argument("phone")
-@_PIN
-@IN_CURRENCY
+@_CUSTOMER
 def show(phone: str, pin: str, currency: str) -> None:
     """Show a customer's limit and debt."""
     _manage(phone, pin, currency, "ACTION_UNSPECIFIED")
 
 
 @overdraft.command("opt-in")
-@click.argument("phone")
-@_PIN
-@IN_CURRENCY
+@_CUSTOMER
 @YES
 def opt_in(phone: str, pin: str, currency: str, *, yes: bool) -> None:
     """Start a customer's overdraft. `kibubu pay --borrow` then uses it."""
-    from kibubu.overdraft.v1 import overdraft_pb2 as pb
-
-    from kibubu_shared.admin.calls import ask_leader
-
     with caller_as(OPERATOR) as caller:
-        terms = ask_leader(caller, pb.GetOverdraftTermsRequest(currency=currency))
+        terms = calls.ask_leader(caller, overdraft_pb2.GetOverdraftTermsRequest(currency=currency))
     if not terms.due_days:
         raise click.ClickException(f"no overdraft is offered in {currency}")
     price = f"A debt is due after {terms.due_days} days, and its fees are at most {terms.cost_max_bps / 100:g}%."
@@ -191,31 +159,22 @@ def opt_in(phone: str, pin: str, currency: str, *, yes: bool) -> None:
 
 
 @overdraft.command("opt-out")
-@click.argument("phone")
-@_PIN
-@IN_CURRENCY
+@_CUSTOMER
 def opt_out(phone: str, pin: str, currency: str) -> None:
     """Stop a customer's borrowing. An open debt is still collected."""
     _manage(phone, pin, currency, "ACTION_OPT_OUT")
 
 
 def _manage(phone: str, pin: str, currency: str, action: str) -> None:
-    from kibubu.overdraft.v1 import overdraft_pb2 as pb
-
-    from cluster.operations.payments import RefusedError
-    from cluster.output import fields_of
-    from kibubu_shared.admin.calls import ask_leader
-    from kibubu_shared.admin.ids import new_id
-
-    request = pb.ManageOverdraftRequest(
-        request_id=new_id(), msisdn=phone, currency=currency, pin=pin, action=pb.Action.Value(action)
+    request = overdraft_pb2.ManageOverdraftRequest(
+        request_id=new_id(), msisdn=phone, currency=currency, pin=pin, action=overdraft_pb2.Action.Value(action)
     )
     with caller_as(OPERATOR) as caller:
-        response = ask_leader(caller, request)
+        response = calls.ask_leader(caller, request)
         if response.status_name == "tariff_missing":
             raise click.ClickException("there is no overdraft for this account")
         if response.status:
-            raise RefusedError(response.status_name)
+            raise payments.RefusedError(response.status_name)
     own = response.overdraft
     limit, available, owed = (money(currency, one) for one in (own.limit_minor, own.available_minor, own.owed_minor))
     line = f"opted {'in' if own.has_opted_in else 'out'}; limit {limit}, available {available}; owes {owed}"
@@ -237,15 +196,8 @@ def open_savings_accounts(currency: str) -> None:
 
     If overdrafts need a second approver, the command prints the proposal that another operator must approve.
     """
-    from cluster.operations import proposals
-    from cluster.setup.initial_data import SeedError
-    from cluster.setup.products import open_savings_accounts
-
-    with caller_as("operator") as caller:
-        try:
-            numbers, proposal_id = open_savings_accounts(caller, currency)
-        except SeedError as error:
-            raise click.ClickException(str(error)) from error
+    with caller_as(OPERATOR, initial_data.SeedError) as caller:
+        numbers, proposal_id = products.open_savings_accounts(caller, currency)
     output.result("\n".join(f"system:{handle} is account #{one}" for handle, one in numbers.items()), accounts=numbers)
     if proposal_id:
         output.result(proposals.pending_report("The overdraft of the bank's account", proposal_id))

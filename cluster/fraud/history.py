@@ -7,13 +7,13 @@ from collections.abc import Iterable, Iterator
 
 import grpc
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
-from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+from kibubu.ledger.v1 import ledger_pb2
 
 from cluster.operations import labels
 from fraud.ledger.replay import AccountFacts, LogEntry
 from kibubu_client.attempts import MAYBE_HAPPENED
 from kibubu_client.errors import KibubuError
-from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.calls import Caller, ask_leader, method_for
 
 LOOKUPS_MAX = 1_000  # Accounts per call.
 PAGE_TIMEOUT_S = 60.0  # For a whole stream of pages.
@@ -33,13 +33,11 @@ class ClusterLog:
 
     def _statuses(self) -> Iterator[admin_pb2.GetStatusResponse]:
         """Yield the status of each node that answers. Raises KibubuError if none does."""
+        request = admin_pb2.GetStatusRequest()
         problems: list[KibubuError] = []
         for address in self._addresses:
             try:
-                yield self._caller.one(
-                    address, lambda channel: admin_pb2_grpc.AdminServiceStub(channel).GetStatus,
-                    admin_pb2.GetStatusRequest(),
-                )  # fmt: skip
+                yield self._caller.one(address, method_for(request), request)
             except KibubuError as error:
                 problems.append(error)
         if len(problems) == len(self._addresses):
@@ -83,10 +81,7 @@ class ClusterLog:
     def accounts(self, numbers: list[int]) -> Iterable[AccountFacts]:
         for begin in range(0, len(numbers), LOOKUPS_MAX):
             request = ledger_pb2.LookupAccountsRequest(account_numbers=numbers[begin : begin + LOOKUPS_MAX])
-            answer = self._caller.leader(
-                lambda channel: ledger_pb2_grpc.LedgerServiceStub(channel).LookupAccounts, request
-            )
-            for one in answer.accounts:
+            for one in ask_leader(self._caller, request).accounts:
                 if one.account_number:
                     yield AccountFacts(
                         one.account_number,

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-import secrets
 import shutil
-import tomllib
 from collections.abc import Sequence
 from dataclasses import asdict
 from pathlib import Path
@@ -14,11 +12,10 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 import tomli_w
-from kibubu.config.v1 import config_pb2, config_pb2_grpc
 from kibubu.fraud.v1 import fraud_pb2
 
 from cluster.host.plan_state import INSTALL_BUNDLES_HINT, offer_model, require_plan_folder
-from cluster.operations import proposals
+from cluster.operations import documents, proposals
 from cluster.output import Report, fields_of
 from cluster.setup.config_files import write_fraud_config
 from kibubu_client.channels import COMMAND_TO_SIDECAR
@@ -123,18 +120,12 @@ def describe(caller: Caller, address: str) -> Report:
     return Report("\n".join(lines), address=address, **fields_of(answer))
 
 
-# Implements `kibubu fraud thresholds`, which reads the thresholds document, changes some values and stores it.
-#
-# Only the version that was read is replaced. If two people change it at once, one of them gets an error.
-
 KIND, KEY = "fraud_thresholds", "all"
 TWO_PERSON = "two_person_above_minor"
 TWO_PERSON_ABOVE_KES_MINOR = 5_000_000
 BY_CURRENCY = "currencies"
-THRESHOLD_WORDS = {
-    "challenge_yes": "refuse",
-    "challenge_wrong": "hold",
-}  # The action after each answer: hold or refuse.
+# The action after each answer: hold or refuse.
+THRESHOLD_WORDS = {"challenge_yes": "refuse", "challenge_wrong": "hold"}
 LATER: dict[str, float | str] = {"fraud_share": 0.0, "pin_cool_down": "auto", "challenge_spares_h": 24}
 """These are written only if they differ from their defaults, because nodes of release 0.1.0 cannot read them."""
 
@@ -142,23 +133,12 @@ LATER: dict[str, float | str] = {"fraud_share": 0.0, "pin_cool_down": "auto", "c
 def show_thresholds(caller: Caller, sidecars: Sequence[str] = (), currency: str = "KES") -> Report:
     version, document, author = _read_thresholds(caller, sidecars)
     table = _in_currency(document, currency)
-    head = (
-        f"version {version} by {author}"
-        if version
-        else "no thresholds were set; the defaults and the model's costs apply"
-    )
-    return Report(
-        "\n".join(
-            [
-                f"{head}; amounts are in minor units of {currency}",
-                *(f"  {name} = {value}" for name, value in table.items()),
-            ]
-        ),
-        version=version,
-        author=author,
-        currency=currency,
-        thresholds=table,
-    )
+    head = "no thresholds were set; the defaults and the model's costs apply"
+    if version:
+        head = f"version {version} by {author}"
+    lines = [f"{head}; amounts are in minor units of {currency}"]
+    lines += [f"  {name} = {value}" for name, value in table.items()]
+    return Report("\n".join(lines), version=version, author=author, currency=currency, thresholds=table)
 
 
 def change_thresholds(
@@ -173,6 +153,7 @@ def change_thresholds(
     """Apply NAME=VALUE changes and report the new version.
 
     An amount is set for all currencies, unless `only_currency` is true or `currency` has amounts of its own.
+    Only the version that was read is replaced, so if two people change it at once, one of them gets an error.
     Raises KibubuError, naming the setting and the broken rule.
     """
     version, document, _ = _read_thresholds(caller, sidecars)
@@ -194,22 +175,14 @@ def change_thresholds(
             raise KibubuError(f"{name}: applies to all currencies, so it cannot be set with --currency")
         else:
             document[name] = table[name]
-    body = tomli_w.dumps({name: value for name, value in document.items() if LATER.get(name) != value}).encode()
-    request = config_pb2.PutDocumentRequest(
-        request_id=secrets.token_bytes(16), kind=KIND, key=KEY, body=body, author=author, replaces_version=version
-    )
-    answer = caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).PutDocument, request)
+    body = tomli_w.dumps({name: value for name, value in document.items() if LATER.get(name) != value})
+    answer = documents.put_document(caller, KIND, KEY, body, author, version)
     if answer.status == COMMAND_WAITS:
         return proposals.pending_report("the change", answer.proposal_id)
     if answer.status not in COMMAND_DONE:
         raise KibubuError(f"{answer.status_name}: somebody else changed it meanwhile; look again")
-    return Report(
-        f"version {answer.version} is in force, position {answer.position}",
-        status="ok",
-        version=answer.version,
-        position=answer.position,
-        thresholds=table,
-    )
+    text = f"version {answer.version} is in force, position {answer.position}"
+    return Report(text, status="ok", version=answer.version, position=answer.position, thresholds=table)
 
 
 def _defaults(document: dict[str, Any]) -> dict[str, Any]:
@@ -228,19 +201,14 @@ def _in_currency(document: dict[str, Any], currency: str) -> dict[str, float | s
 
 def _read_thresholds(caller: Caller, sidecars: Sequence[str]) -> tuple[int, dict[str, Any], str]:
     """Return the version, the document and the author. For version 0, return a document that would change nothing."""
-    stored = _stored(caller, KIND, KEY)
+    stored = documents.get_document(caller, KIND, KEY)
     if stored.version:
-        return stored.version, tomllib.loads(stored.body.decode()), stored.author
-    rules = int(_stored(caller, ruleset.KIND, ruleset.KEY).body or ruleset.FIRST)
+        return stored.version, documents.content(stored), stored.author
+    rules = int(documents.get_document(caller, ruleset.KIND, ruleset.KEY).body or ruleset.FIRST)
     document: dict[str, Any] = {BY_CURRENCY: {}} if rules >= ruleset.ATOMIC_GROUPS else {}
     # A default amount is left out, because a written one would no longer be scaled to each currency.
     defaults, costs = _defaults(document), asdict(Costs()) | _costs_in_use(caller, sidecars)
     return 0, document | {name: value for name, value in costs.items() if value != defaults[name]}, ""
-
-
-def _stored(caller: Caller, kind: str, key: str) -> config_pb2.Document:
-    request = config_pb2.GetDocumentRequest(kind=kind, key=key)
-    return caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).GetDocument, request).document
 
 
 def _costs_in_use(caller: Caller, sidecars: Sequence[str]) -> dict[str, float]:

@@ -4,17 +4,16 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
-from kibubu.review.v1 import review_pb2, review_pb2_grpc
+from kibubu.review.v1 import review_pb2
 from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from cluster.output import Report, fields_of
+from cluster.output import Report, fields_of, local_time
 from fraud.words import ANSWERS, WORDS, words_of_question
-from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import currency_of
 from kibubu_client.errors import KibubuError
-from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.calls import Caller, ask_leader
 from kibubu_shared.admin.money import money
 from kibubu_shared.admin.vocabulary import STATUS_OK
 
@@ -29,26 +28,21 @@ STATES = {
 
 
 def queue(caller: Caller, size: int) -> Report:
-    answer = caller.leader(
-        lambda channel: review_pb2_grpc.ReviewServiceStub(channel).ListHeldPayments,
-        review_pb2.ListHeldPaymentsRequest(page_size=size),
-    )
+    answer = ask_leader(caller, review_pb2.ListHeldPaymentsRequest(page_size=size))
     table = Table("payment", "held", "left", "from", "to", "amount", "score", "because", title_justify="left")
     now_ns = datetime.now(UTC).timestamp() * 1e9
     for held in answer.payments:
         left_h = (held.expire_time_ns - now_ns) / 3.6e12
         table.add_row(
-            held.payment_id.hex(), _time(held.held_time_ns, held.currency), f"{left_h:.1f} h", held.payer.name,
+            held.payment_id.hex(), local_time(held.held_time_ns, held.currency), f"{left_h:.1f} h", held.payer.name,
             held.payee.name, money(held.currency, held.amount_minor), _score(held), _because(held),
         )  # fmt: skip
     return Report(table, payments=answer.payments, waiting_total=answer.waiting_total)
 
 
 def _held(caller: Caller, payment_id: bytes) -> review_pb2.GetHeldPaymentResponse:
-    answer = caller.leader(
-        lambda channel: review_pb2_grpc.ReviewServiceStub(channel).GetHeldPayment,
-        review_pb2.GetHeldPaymentRequest(payment_id=payment_id),
-    )
+    answer: review_pb2.GetHeldPaymentResponse
+    answer = ask_leader(caller, review_pb2.GetHeldPaymentRequest(payment_id=payment_id))
     if not answer.found:
         raise KibubuError(f"no held payment has the id {payment_id.hex()}")
     return answer
@@ -64,10 +58,11 @@ def show(caller: Caller, payment_id: bytes) -> Report:
     answer = _held(caller, payment_id)
     held = answer.payment
     state = STATES.get(held.state, "?") + (f" by {held.analyst}" if held.analyst else "")
+    held_at, ends_at = (local_time(one, held.currency) for one in (held.held_time_ns, held.expire_time_ns))
     lines = [
         f"{held.payment_id.hex()}  {state}",
         f"{money(held.currency, held.amount_minor)} and a fee of {currency_of(held.currency).plain(held.fee_minor)}, "
-        f"held {_time(held.held_time_ns, held.currency)}, ends by itself {_time(held.expire_time_ns, held.currency)}",
+        f"held {held_at}, ends by itself {ends_at}",
         f"score {_score(held)}, model {held.model_version or 'none'}",
         *(f"  - {WORDS.get(reason, reason)}" for reason in held.reasons),
         *([f"asked: {words_of_question(held.question)}; answered: {ANSWERS[held.answer]}"] if held.answer else []),
@@ -88,15 +83,13 @@ def decide(
 
     Raises KibubuError if the payment was already decided otherwise.
     """
-    answer = caller.leader(
-        lambda channel: review_pb2_grpc.ReviewServiceStub(channel).DecideHeldPayment,
-        review_pb2.DecideHeldPaymentRequest(payment_id=payment_id, verdict=verdict, analyst=analyst, comment=comment),
+    request = review_pb2.DecideHeldPaymentRequest(
+        payment_id=payment_id, verdict=verdict, analyst=analyst, comment=comment
     )
+    answer = ask_leader(caller, request)
     if answer.analysts_missing:
-        return Report(
-            f"{analyst} says {VERDICTS[verdict]}; {answer.analysts_missing} other analyst must agree",
-            **fields_of(answer),
-        )
+        text = f"{analyst} says {VERDICTS[verdict]}; {answer.analysts_missing} other analyst must agree"
+        return Report(text, **fields_of(answer))
     state = STATES.get(answer.state, "?")
     if answer.status != STATUS_OK:
         raise KibubuError(f"{answer.status_name}: the payment is {state} already; nothing was changed")
@@ -116,14 +109,14 @@ def _account(
     table = Table("when", "amount", "with", "balance after", title_justify="left")
     table.title = (
         f"{role} {party.name} {party.handle}, account {party.account_number}, "
-        f"since {_time(party.create_time_ns, letters)}, "
+        f"since {local_time(party.create_time_ns, letters)}, "
         f"balance {money(letters, party.balance_minor)}, free {text(party.available_minor)}"
     )
     for item in history[:12]:
         sign = "-" if item.is_debit else "+"
         reserved = " reserved" if item.is_pending else " came back" if item.came_back else ""
         table.add_row(
-            _time(item.timestamp_ns, letters), f"{sign}{text(item.amount_minor)}{reserved}",
+            local_time(item.timestamp_ns, letters), f"{sign}{text(item.amount_minor)}{reserved}",
             item.other_name or str(item.other_account), text(item.balance_after_minor),
         )  # fmt: skip
     return Group("", table, Text("balance, oldest to newest: " + spark([i.balance_after_minor for i in history[::-1]])))
@@ -148,7 +141,3 @@ def _because(held: review_pb2.HeldPayment) -> str:
 
 def _score(held: review_pb2.HeldPayment) -> str:
     return f"{held.score_ppm / 1e6:.3f}"
-
-
-def _time(timestamp_ns: int, currency: str) -> str:
-    return f"{clock_of(currency).local(timestamp_ns):%Y-%m-%d %H:%M:%S}"

@@ -13,10 +13,9 @@ from kibubu.customers.v1 import customers_pb2, customers_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
 from cluster.environment import home_currency
-from cluster.output import Report, fields_of
-from kibubu_client.country_clock import clock_of
+from cluster.output import TO_MINUTE, Report, fields_of, local_time
 from kibubu_client.currencies import BY_NUMBER, CURRENCIES, RELEASED_CURRENCIES
-from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.calls import Caller, ask_leader
 from kibubu_shared.admin.ids import fixed_id, new_id
 from kibubu_shared.admin.vocabulary import DEBITS_MUST_NOT_EXCEED_CREDITS, AccountKind
 from node.ledger.statuses import CommandStatus
@@ -65,7 +64,7 @@ def find_account(caller: Caller, name: str) -> ledger_pb2.Account:
         at_home = handle_of(name, currency)
         # Not a valid number in the home country.
         is_national = at_home.key == "msisdn" and at_home.value.startswith("0")
-        found = [] if is_national else _having(caller, dict.fromkeys((currency, *CURRENCIES), at_home))
+        found = [] if is_national else _holders_of(caller, dict.fromkeys((currency, *CURRENCIES), at_home))
         found = found or _abroad(caller, name, at_home)
     if not found:
         raise AccountNameError(f"there is no account {name}")
@@ -79,13 +78,13 @@ def _abroad(caller: Caller, name: str, at_home: ledger_pb2.Handle) -> list[ledge
         with suppress(AccountNameError):
             readings[letters] = handle_of(name, letters)
     others = {letters: handle for letters, handle in readings.items() if handle != at_home}
-    found = _having(caller, others) if others else []
+    found = _holders_of(caller, others) if others else []
     if len(found) > 1:
         raise AccountNameError(f"{name} has an account in {len(found)} countries: write it with its country's code")
     return found
 
 
-def _having(caller: Caller, by_currency: Mapping[str, ledger_pb2.Handle]) -> list[ledger_pb2.Account]:
+def _holders_of(caller: Caller, by_currency: Mapping[str, ledger_pb2.Handle]) -> list[ledger_pb2.Account]:
     handles = [
         ledger_pb2.Handle(key=handle.key, value=handle.value, ledger=CURRENCIES[letters].number)
         for letters, handle in by_currency.items()
@@ -111,8 +110,7 @@ def open_account(caller: Caller, msisdn: str, name: str, tier: int | None, curre
     purpose = f"account {currency} msisdn:{msisdn}"
     while True:
         new.request_id = fixed_id(purpose)
-        request = ledger_pb2.CreateAccountsRequest(accounts=[new])
-        result = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateAccounts, request).results[0]
+        result = _create(caller, new)
         if not result.status or not _is_outdated(caller, result, handle):
             return result
         purpose += " again"
@@ -128,13 +126,17 @@ def open_outlet(
         request_id=new_id(), ledger=CURRENCIES[currency].number, kind=int(AccountKind[kind.upper()]),
         flags=DEBITS_MUST_NOT_EXCEED_CREDITS, name=name, handles=handles, pin=pin,
     )  # fmt: skip
+    return _create(caller, new)
+
+
+def _create(caller: Caller, new: ledger_pb2.NewAccount) -> ledger_pb2.CommandResult:
     request = ledger_pb2.CreateAccountsRequest(accounts=[new])
     return caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateAccounts, request).results[0]
 
 
 def _is_outdated(caller: Caller, result: ledger_pb2.CommandResult, handle: ledger_pb2.Handle) -> bool:
-    request = ledger_pb2.LookupAccountsRequest(handles=[handle])
-    (holder,) = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts, request).accounts
+    holder: ledger_pb2.Account
+    (holder,) = ask_leader(caller, ledger_pb2.LookupAccountsRequest(handles=[handle])).accounts
     if result.status == CommandStatus.EXISTS:
         return result.account_number != holder.account_number
     if result.status == CommandStatus.HANDLE_USED_BY_ANOTHER_ACCOUNT:
@@ -190,4 +192,4 @@ def _pin(found: customers_pb2.GetRegistrationResponse, currency: str) -> str:
 
 
 def _time(time_ns: int, currency: str) -> str:
-    return f"{clock_of(currency).local(time_ns):%Y-%m-%d %H:%M}"
+    return local_time(time_ns, currency, TO_MINUTE)

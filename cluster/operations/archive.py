@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from datetime import UTC, datetime
+from collections.abc import Mapping
 from typing import Any
 
 from kibubu.admin.v1 import admin_pb2
-from kibubu.admin.v1.admin_pb2_grpc import AdminServiceStub
 
+from cluster.output import utc
 from kibubu_client.errors import KibubuError, NotAppliedError
 from kibubu_shared.admin import progress
-from kibubu_shared.admin.calls import DEADLINE_S, Caller
+from kibubu_shared.admin.calls import DEADLINE_S, Caller, method_for
 
 SEGMENT_S_MAX = 900.0  # A busy node gives the move only a share of its time.
 CHECKED_BYTES_PER_S_MIN = 1 << 20
@@ -40,7 +39,7 @@ class Archives:
         positions = []
         for node_id in self.node_ids:
             self.state(node_id)  # An older release refuses this, before any node has moved anything.
-            status = self._call(node_id, lambda stub: stub.GetStatus, admin_pb2.GetStatusRequest(), DEADLINE_S)
+            status = self._call(node_id, admin_pb2.GetStatusRequest(), DEADLINE_S)
             if not status.applied_position:
                 raise NotAppliedError(f"{node_id} has applied nothing yet: ask again when it has caught up")
             positions.append(int(status.applied_position))
@@ -50,27 +49,23 @@ class Archives:
         request = admin_pb2.MoveToArchiveRequest(before_time_ns=before_time_ns, before_position=before_position)
         with progress.bar(f"moving the history of {node_id}") as bar:
             while True:
-                answer: admin_pb2.MoveToArchiveResponse
-                answer = self._call(node_id, lambda stub: stub.MoveToArchive, request, SEGMENT_S_MAX)
+                answer: admin_pb2.MoveToArchiveResponse = self._call(node_id, request, SEGMENT_S_MAX)
                 if answer.refusal:
                     raise KibubuError(f"{node_id}: {answer.refusal}")
                 if answer.is_done:
                     return answer.archive
-                bar.label = f"{node_id} has moved up to {_time(answer.archive.last_time_ns)}"
+                bar.label = f"{node_id} has moved up to {utc(answer.archive.last_time_ns)} UTC"
 
     def _get(self, node_id: str, request: admin_pb2.GetArchiveRequest, timeout_s: float) -> admin_pb2.Archive:
-        archive: admin_pb2.Archive = self._call(node_id, lambda stub: stub.GetArchive, request, timeout_s).archive
+        archive: admin_pb2.Archive = self._call(node_id, request, timeout_s).archive
         return archive
 
-    def _call(self, node_id: str, method: Callable[[AdminServiceStub], Any], request: Any, timeout_s: float) -> Any:
-        address = self._addresses[node_id]
-        return self._caller.one(
-            address, lambda channel: method(AdminServiceStub(channel)), request, timeout_s=timeout_s
-        )
+    def _call(self, node_id: str, request: Any, timeout_s: float) -> Any:
+        return self._caller.one(self._addresses[node_id], method_for(request), request, timeout_s=timeout_s)
 
 
 def lines_of(node_id: str, archive: admin_pb2.Archive) -> list[str]:
-    moved = f"up to position {archive.last_position}, {_time(archive.last_time_ns)}"
+    moved = f"up to position {archive.last_position}, {utc(archive.last_time_ns)} UTC"
     files = f"{archive.files:,} files, {_size(archive.files_bytes)}, {moved}, in {archive.folder}"
     by_age = f"history moves after {archive.after_days:,} days" if archive.after_days else "nothing moves by age"
     lines = [
@@ -80,10 +75,6 @@ def lines_of(node_id: str, archive: admin_pb2.Archive) -> list[str]:
     ]
     more = archive.problems_total - len(archive.problems)
     return [*lines, f"  and {more:,} more, which the node's log names"] if more else lines
-
-
-def _time(time_ns: int) -> str:
-    return f"{datetime.fromtimestamp(time_ns // 1_000_000_000, UTC):%Y-%m-%d %H:%M:%S} UTC"
 
 
 def _size(size_bytes: int) -> str:

@@ -31,12 +31,8 @@ class _Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         body = self.rfile.read(min(_number(self.headers, "content-length"), BODY_BYTES_MAX))
         if not _is_signed(self.headers, body, self.server.read_secrets()):
-            output.event(
-                f"{self.command} {self.path!a}: refused, its signature is wrong or too old",
-                method=self.command,
-                path=self.path,
-                verified=False,
-            )
+            line = f"{self.command} {self.path!a}: refused, its signature is wrong or too old"
+            output.event(line, method=self.command, path=self.path, verified=False)
             self.send_error(401)
             return
         self.server.verified += 1

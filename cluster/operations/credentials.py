@@ -6,20 +6,19 @@ import datetime
 import re
 import secrets
 import time
-import tomllib
 from collections.abc import Iterator
 
 from cryptography import x509
 from kibubu.business.v1 import keys_pb2
 from kibubu.business.v1.keys_pb2 import Key, KeyAccount
 from kibubu.business.v1.keys_pb2_grpc import KeysServiceStub
-from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
+from cluster.operations import documents
 from kibubu_client.errors import KibubuError
 from kibubu_shared.admin.access import console_users
 from kibubu_shared.admin.access.certificates import TRUST_DOMAIN, TlsPaths, renew, write_secret
 from kibubu_shared.admin.access.console_users import BUSINESS, ConsoleUser, ConsoleUserError
-from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.calls import Caller, all_items
 from kibubu_shared.admin.layout import OPERATOR, Layout
 from kibubu_shared.admin.money import money
 from kibubu_shared.admin.vocabulary import COMMAND_DONE, CONSOLE_KEY_PREFIX, CONSOLE_ROLES, INVITATION_DAYS
@@ -53,24 +52,12 @@ def existing_key(caller: Caller, key_id: str) -> Key:
 
 
 def all_keys(caller: Caller, business: str = "") -> Iterator[Key]:
-    request = keys_pb2.ListKeysRequest(business=business)
-    while True:
-        page = caller.leader(lambda channel: KeysServiceStub(channel).ListKeys, request)
-        yield from page.keys
-        if not page.next_page_token:
-            return
-        request.page_token = page.next_page_token
+    return all_items(caller, keys_pb2.ListKeysRequest(business=business), "keys")
 
 
-def put_account(caller: Caller, account: KeyAccount, business: str = "") -> keys_pb2.PutBusinessAccountResponse:
-    request = keys_pb2.PutBusinessAccountRequest(account=account, business=business)
-    return caller.leader(lambda channel: KeysServiceStub(channel).PutBusinessAccount, request)
-
-
-def set_validation(caller: Caller, account: KeyAccount, *, is_on: bool) -> str:
-    """Switch payment validation on or off for an account, and return the business that owns it."""
-    request = keys_pb2.SetValidationRequest(account=account, is_on=is_on)
-    return caller.leader(lambda channel: KeysServiceStub(channel).SetValidation, request).business
+def require_business(caller: Caller, business: str) -> None:
+    if not business or next(all_keys(caller, business), None) is None:
+        raise KibubuError(f"there is no business {business!r}; `kibubu api key list` shows them")
 
 
 def account_text(account: KeyAccount) -> str:
@@ -119,31 +106,19 @@ def replace_certificate(paths: TlsPaths, role: str, name: str) -> datetime.datet
 
 def revocations(caller: Caller) -> dict[str, datetime.datetime]:
     """Return each revoked ROLE/NAME with the time from which its certificates are valid again. Raises KibubuError."""
-    refused = tomllib.loads(_revocations_document(caller).document.body.decode())
+    refused = documents.content(documents.get_document(caller, KIND, KEY))
     return {uri.removeprefix(f"spiffe://{TRUST_DOMAIN}/"): since for uri, since in refused.items()}
-
-
-def _revocations_document(caller: Caller) -> config_pb2.GetDocumentResponse:
-    request = config_pb2.GetDocumentRequest(kind=KIND, key=KEY)
-    found: config_pb2.GetDocumentResponse = caller.leader(
-        lambda channel: config_pb2_grpc.ConfigServiceStub(channel).GetDocument, request
-    )
-    return found
 
 
 def revoke_certificate(caller: Caller, name: str, since: datetime.datetime, author: str) -> str:
     """Revoke every certificate of `name` (ROLE/NAME) that became valid before `since`. Raises KibubuError."""
     for _ in range(_TRIES_MAX):
-        found = _revocations_document(caller)
-        refused = tomllib.loads(found.document.body.decode())
+        found = documents.get_document(caller, KIND, KEY)
+        refused = documents.content(found)
         uri = f"spiffe://{TRUST_DOMAIN}/{name}"
         refused[uri] = max(since, refused.get(uri, since))
-        body = "".join(f'"{one}" = {time.isoformat()}\n' for one, time in refused.items()).encode()
-        request = config_pb2.PutDocumentRequest(
-            request_id=secrets.token_bytes(16), kind=KIND, key=KEY, body=body, author=author,
-            replaces_version=found.document.version,
-        )  # fmt: skip
-        answer = caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).PutDocument, request)
+        body = "".join(f'"{one}" = {time.isoformat()}\n' for one, time in refused.items())
+        answer = documents.put_document(caller, KIND, KEY, body, author, found.version)
         if answer.status in COMMAND_DONE:
             return f"{name}: certificates that became valid before {refused[uri]:%Y-%m-%d %H:%M:%S} UTC are refused"
     raise KibubuError(
@@ -190,15 +165,11 @@ def invite_to_business(
     if former is not None and former.business != key.business:
         raise ConsoleUserError(f"NAME: {name} belongs to {former.business or 'the staff'}; remove them first")
     if former is not None:
-        _withdraw_key(caller, former)
+        _revoke_key(caller, former)
     key.key_id, key.holder = CONSOLE_KEY_PREFIX + secrets.token_hex(8), name
-    console_users.add(
-        path,
-        layout.certificates,
-        name,
-        ConsoleUser(BUSINESS, console_users.hash_of(token), key.business, key.key_id, is_demo, _expiry_ns(valid_days)),
-        token,
-    )
+    expiry_ns = _expiry_ns(valid_days)
+    user = ConsoleUser(BUSINESS, console_users.hash_of(token), key.business, key.key_id, is_demo, expiry_ns)
+    console_users.add(path, layout.certificates, name, user, token)
     try:
         return put_key(caller, key, console_users.secret_of(console_users.own_key(path, name, token))).proposal_id
     except Exception:
@@ -216,11 +187,11 @@ def remove_user(layout: Layout, caller: Caller, name: str) -> None:
         raise ConsoleUserError(f"NAME: nobody is called {name!r}")
     since = revocation_cutoff(console_users.own_tls(layout.people_file, layout.certificates, name))
     revoke_certificate(caller, f"{person.role}/{name}", since, OPERATOR)
-    _withdraw_key(caller, person)
+    _revoke_key(caller, person)
     console_users.remove(layout.people_file, name)
 
 
-def _withdraw_key(caller: Caller, person: ConsoleUser) -> None:
+def _revoke_key(caller: Caller, person: ConsoleUser) -> None:
     if person.key_id and (key := find_key(caller, person.key_id)) is not None:
         key.withdrawn = True
         put_key(caller, key)

@@ -1,21 +1,41 @@
-"""Previews changes to the ledger's documents, and sets those that choose the fraud mode and pause background jobs."""
+"""Reads, previews and stores the ledger's documents, such as those that set the fraud mode and pause jobs."""
 
 from __future__ import annotations
 
 import secrets
 import sys
 import tomllib
+from typing import Any
 
 import click
-from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
+from kibubu.admin.v1 import admin_pb2
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
 from cluster.confirmation import ask_to
 from cluster.operations import proposals
 from cluster.output import Report
 from kibubu_client.errors import KibubuError
-from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.calls import Caller, ask_leader
 from kibubu_shared.admin.vocabulary import COMMAND_DONE, COMMAND_WAITS
+
+
+def get_document(caller: Caller, kind: str, key: str, version: int = 0) -> config_pb2.Document:
+    """Return a document's current version, or the given one. A document that does not exist is empty."""
+    request = config_pb2.GetDocumentRequest(kind=kind, key=key, version=version)
+    return caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).GetDocument, request).document
+
+
+def content(document: config_pb2.Document) -> dict[str, Any]:
+    return tomllib.loads(document.body.decode())
+
+
+def put_document(
+    caller: Caller, kind: str, key: str, text: str, author: str = "", replaces_version: int | None = None
+) -> config_pb2.PutDocumentResponse:
+    request = config_pb2.PutDocumentRequest(kind=kind, key=key, author=author, replaces_version=replaces_version)
+    request.request_id = secrets.token_bytes(16)
+    request.body = text.encode()
+    return caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).PutDocument, request)
 
 
 def is_interactive() -> bool:
@@ -68,17 +88,12 @@ FRAUD_MODE_MEANINGS = {
 
 
 def read_fraud_mode(caller: Caller) -> str:
-    request = config_pb2.GetDocumentRequest(kind=KIND, key=KEY)
-    answer = caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).GetDocument, request)
-    return str(tomllib.loads(answer.document.body.decode())["mode"]) if answer.found else DECIDE
+    return str(content(get_document(caller, KIND, KEY)).get("mode", DECIDE))
 
 
 def change_fraud_mode(caller: Caller, mode: str, author: str) -> Report:
     """Set the mode, or propose the change if it needs approval, and report the result. Raises KibubuError."""
-    request = config_pb2.PutDocumentRequest(
-        request_id=secrets.token_bytes(16), kind=KIND, key=KEY, body=f'mode = "{mode}"\n'.encode(), author=author
-    )
-    answer = caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).PutDocument, request)
+    answer = put_document(caller, KIND, KEY, f'mode = "{mode}"\n', author)
     if answer.status == COMMAND_WAITS:
         return proposals.pending_report(f"the change to {mode}", answer.proposal_id)
     if answer.status not in COMMAND_DONE:
@@ -87,9 +102,7 @@ def change_fraud_mode(caller: Caller, mode: str, author: str) -> Report:
 
 
 def job_report(caller: Caller) -> Report:
-    answer = caller.leader(
-        lambda channel: admin_pb2_grpc.AdminServiceStub(channel).ListJobs, admin_pb2.ListJobsRequest()
-    )
+    answer = ask_leader(caller, admin_pb2.ListJobsRequest())
     lines = []
     for job in answer.jobs:
         state = "paused" if job.is_paused else "running" if job.can_pause else "running, cannot be paused"
@@ -100,9 +113,8 @@ def job_report(caller: Caller) -> Report:
 
 def set_job_paused(caller: Caller, name: str, *, is_paused: bool) -> Report:
     """Pause or resume a job, or propose that if it needs approval. Raises KibubuError."""
-    body, state = (b"paused = true\n", "paused") if is_paused else (b"paused = false\n", "running")
-    request = config_pb2.PutDocumentRequest(request_id=secrets.token_bytes(16), kind="job", key=name, body=body)
-    answer = caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).PutDocument, request)
+    text, state = ("paused = true\n", "paused") if is_paused else ("paused = false\n", "running")
+    answer = put_document(caller, "job", name, text)
     if answer.status == COMMAND_WAITS:
         return proposals.pending_report(f"the change of {name} to {state}", answer.proposal_id)
     if answer.status not in COMMAND_DONE:

@@ -6,32 +6,23 @@ Existing entries are skipped, so an interrupted import can simply be repeated.
 from __future__ import annotations
 
 import re
-import tomllib
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from kibubu.config.v1 import config_pb2, config_pb2_grpc
-from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
-from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
+from kibubu.ledger.v1 import ledger_pb2
+from kibubu.payments.v1.payments_pb2 import LookupPaymentRequest
 
-from cluster.operations import labels
+from cluster.operations import documents, labels
 from cluster.output import Report
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.errors import KibubuError
 from kibubu_shared.admin import progress
-from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.calls import Caller, ask_leader
 from kibubu_shared.admin.ids import ID_BYTES, new_id
 from kibubu_shared.admin.status_texts import refusal_text
-from kibubu_shared.admin.tables.columns import (
-    CURRENCY,
-    NAME_TITLES,
-    NOTE_TITLES,
-    PHONE,
-    TIER_TITLES,
-    phone,
-    refuse_doubles,
-)
+from kibubu_shared.admin.tables import columns
+from kibubu_shared.admin.tables.columns import CURRENCY, PHONE, phone, refuse_doubles
 from kibubu_shared.admin.vocabulary import COMMAND_DONE, DEBITS_MUST_NOT_EXCEED_CREDITS, TIER_MAX, AccountKind
 from kibubu_shared.tables import values
 from kibubu_shared.tables.header import Column, folded, spellings
@@ -39,7 +30,10 @@ from kibubu_shared.tables.problems import quoted
 from kibubu_shared.tables.table import AS_FOUND, Line, ReadOptions, Table, read_table
 
 NAME_BYTES_MAX = 64
-_NAME, TIER = Column("name", f"customer name, {NAME_TITLES}", is_needed=True), Column("tier", TIER_TITLES)
+_NAME, TIER = (
+    Column("name", f"customer name, {columns.NAME_TITLES}", is_needed=True),
+    Column("tier", columns.TIER_TITLES),
+)
 
 
 class Customer(NamedTuple):
@@ -81,7 +75,7 @@ PAYMENT = Column(
 _LABEL = Column(
     "label", "verdict, fraud, is fraud, uamuzi, ulaghai, étiquette, fraude, hukunci, ìdájọ́, rótulo", is_needed=True
 )
-_SOURCE, _COMMENT = Column("source", "chanzo, tushe, orísun, fonte"), Column("comment", NOTE_TITLES)
+_SOURCE, _COMMENT = Column("source", "chanzo, tushe, orísun, fonte"), Column("comment", columns.NOTE_TITLES)
 _LABELS = {
     "fraud": spellings("yes, true, ulaghai, ndiyo, fraude, oui, vrai, zamba, jìbìtì, sim, verdadeiro"),
     "honest": spellings(
@@ -133,11 +127,11 @@ def without_account(caller: Caller, table: Table, customers: Customers) -> tuple
 
     Conflicts go into `table.problems`.
     """
-    tiers = {(one["number"], one["currency"]) for one in _document(caller, "tiers", "tiers").get("tier", ())}
+    defined = documents.content(documents.get_document(caller, "tiers", "tiers")).get("tier", ())
+    tiers = {(one["number"], one["currency"]) for one in defined}
     new, there = [], 0
     for page in _pages("checking numbers", customers):
-        request = ledger_pb2.LookupAccountsRequest(handles=[_handle(one) for _, one in page])
-        answer = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts, request)
+        answer = ask_leader(caller, ledger_pb2.LookupAccountsRequest(handles=[_handle(one) for _, one in page]))
         for (line, one), account in zip(page, answer.accounts, strict=True):
             if account.account_number and folded(account.name) == folded(one.name):
                 there += 1
@@ -154,8 +148,7 @@ def open_accounts(caller: Caller, table: Table, customers: Customers) -> int:
     """Open the accounts and return how many were opened. The ledger allows one per number, whatever the request ID."""
     opened = 0
     for page in _pages("opening accounts", customers):
-        request = ledger_pb2.CreateAccountsRequest(accounts=[_new_account(one) for _, one in page])
-        answer = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateAccounts, request)
+        answer = ask_leader(caller, ledger_pb2.CreateAccountsRequest(accounts=[_new_account(one) for _, one in page]))
         for (line, _), result in zip(page, answer.results, strict=True):
             if result.status in COMMAND_DONE:
                 opened += 1
@@ -202,13 +195,9 @@ def labels_by_payment(caller: Caller, table: Table, read: Sequence[tuple[Line, L
 def _payment_id(caller: Caller, named: str) -> bytes:
     """Return the ID of the payment with this ID or receipt, or b"" if it does not exist."""
     is_id = len(named) == 2 * ID_BYTES
-    request = payments_pb2.LookupPaymentRequest(
-        payment_id=bytes.fromhex(named) if is_id else b"", receipt="" if is_id else named
-    )
+    request = LookupPaymentRequest(payment_id=bytes.fromhex(named)) if is_id else LookupPaymentRequest(receipt=named)
     try:
-        return caller.leader(
-            lambda c: payments_pb2_grpc.PaymentsServiceStub(c).LookupPayment, request
-        ).payment.payment_id
+        return bytes(ask_leader(caller, request).payment.payment_id)
     except KibubuError as error:
         if "receipt:" not in str(error):
             raise
@@ -221,14 +210,8 @@ def put_labels(caller: Caller, by_payment: Mapping[bytes, Label], author: str) -
     An unchanged label is skipped, because storing it would reset its maturity.
     """
     for payment_id, one in progress.counted("labelling", by_payment.items(), len(by_payment)):
-        before = _document(caller, labels.KIND, payment_id.hex())
+        before = documents.content(documents.get_document(caller, labels.KIND, payment_id.hex()))
         if before == {"label": one.label, "source": one.source, "comment": one.comment}:
             yield Report(f"{payment_id.hex()} counts as {one.label} already", status="exists", label=one.label)
         else:
             yield labels.label(caller, payment_id, one.label, one.source, one.comment, author)
-
-
-def _document(caller: Caller, kind: str, key: str) -> dict[str, Any]:
-    request = config_pb2.GetDocumentRequest(kind=kind, key=key)
-    found = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).GetDocument, request)
-    return tomllib.loads(found.document.body.decode())

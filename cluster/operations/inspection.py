@@ -13,10 +13,10 @@ from rich.table import Table
 
 from kibubu_client.errors import KibubuError
 from kibubu_shared.admin import progress
-from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.calls import Caller, method_for
 from kibubu_shared.admin.layout import Layout
 from kibubu_shared.admin.nodes import processes
-from kibubu_shared.admin.nodes.health import has_not_begun, node_status
+from kibubu_shared.admin.nodes.health import has_not_begun, node_status, node_statuses
 
 # A node is given about ten times the usual duration to verify its ledger.
 VERIFY_S, VERIFY_ENTRY_S, VERIFY_TRANSFER_S, VERIFY_ACCOUNT_S = 600.0, 10e-3, 50e-6, 500e-6
@@ -151,16 +151,11 @@ def verify_timeout_s(size: admin_pb2.GetStatusResponse) -> float:
 
 def _verified(caller: Caller, address: str) -> _Verified:
     size = node_status(caller, address) or admin_pb2.GetStatusResponse()
+    request, timeout_s = admin_pb2.VerifyRequest(), verify_timeout_s(size)
     try:
-        answer: admin_pb2.VerifyResponse = caller.one(
-            address,
-            lambda c: admin_pb2_grpc.AdminServiceStub(c).Verify,
-            admin_pb2.VerifyRequest(),
-            timeout_s=verify_timeout_s(size),
-        )
+        return caller.one(address, lambda c: admin_pb2_grpc.AdminServiceStub(c).Verify, request, timeout_s=timeout_s)
     except KibubuError as error:
         return error
-    return answer
 
 
 def _in_threads(ask: Callable[[str], _Verified], addresses: list[str]) -> Iterator[_Verified]:
@@ -175,7 +170,7 @@ def wait_for_followers(layout: Layout, caller: Caller) -> None:
     """Wait up to CATCH_UP_S until every reachable node has applied what was committed when the wait began."""
     committed, end_s = 0, time.monotonic() + CATCH_UP_S
     while time.monotonic() < end_s:
-        found = [node_status(caller, layout.api_address(node_id)) for node_id in layout.node_ids]
+        found = node_statuses(layout, caller).values()
         committed = committed or max((status.commit_position for status in found if status), default=0)
         if all(status.applied_position >= committed for status in found if status):
             return
@@ -201,17 +196,14 @@ def _compare_hashes(
     if len(answers) < 2:
         return
     position = min(answer.position for answer in answers.values())
+    request = admin_pb2.GetStateHashRequest(position=position)
     hashes: dict[str, bytes] = {}
     for node_id, answer in answers.items():
         if answer.position == position:
             hashes[node_id] = answer.chain_hash
             continue
         try:
-            found = caller.one(
-                layout.api_address(node_id),
-                lambda c: admin_pb2_grpc.AdminServiceStub(c).GetStateHash,
-                admin_pb2.GetStateHashRequest(position=position),
-            )
+            found = caller.one(layout.api_address(node_id), method_for(request), request)
         except KibubuError as error:
             verdict.problems.append(f"{node_id}: returned no hash at position {position} ({error})")
             continue

@@ -35,16 +35,8 @@ from kibubu_shared.admin.layout import (
     SMS,
     Layout,
 )
-from kibubu_shared.admin.nodes import processes
-from kibubu_shared.admin.nodes.health import (
-    answers_http,
-    checks,
-    node_status,
-    proves_role,
-    wait_for_healthy_nodes,
-    wait_healthy,
-)
-from kibubu_shared.admin.nodes.services import ClusterError, addresses, start_service
+from kibubu_shared.admin.nodes import health, processes
+from kibubu_shared.admin.nodes.services import ClusterError, start_service
 from kibubu_shared.admin.progress import Say
 from kibubu_shared.process import extras
 from ussd_edge.menu.layouts import Layout as MenuLayout
@@ -103,7 +95,7 @@ def up(
             say(f"started {name}")
     _refuse_paused_nodes(layout)
     with operator_caller(layout, deadline_s=SEED_DEADLINE_S) as caller:
-        wait_for_services(layout, names, checks(layout, caller, prometheus=prometheus, sms=with_sms))
+        wait_for_services(layout, names, health.checks(layout, caller, prometheus=prometheus, sms=with_sms))
         if not has_ledger and not wait_until_encrypting(caller):
             say("personal data is not encrypted yet, because the nodes do not all have the same master key")
         if seed and profile:
@@ -120,8 +112,8 @@ def up(
                 products.seed_qr_codes(caller, menu_of(layout).poster_keys())
                 products.seed_savings_and_orders(caller)
                 products.seed_overdraft(caller)
-        for ailment in wait_for_healthy_nodes(layout, caller, WELL_TIMEOUT_S):
-            say(str(ailment))
+        for problem in health.wait_for_healthy_nodes(layout, caller, WELL_TIMEOUT_S):
+            say(str(problem))
     _demand_roles_once_proved(layout, say)
 
 
@@ -136,8 +128,8 @@ def _check_with_ledger(layout: Layout, profile: Profile, say: Say) -> None:
     started = [name for name in (FRAUD, *NODE_IDS) if start_service(layout, name)]
     try:
         with operator_caller(layout, deadline_s=SEED_DEADLINE_S) as caller:
-            health = checks(layout, caller, prometheus=False)
-            wait_for_services(layout, NODE_IDS, {name: health[name] for name in (*NODE_IDS, "leader")})
+            probes = health.checks(layout, caller, prometheus=False)
+            wait_for_services(layout, NODE_IDS, {name: probes[name] for name in (*NODE_IDS, "leader")})
             preview_profile(profile, caller, lambda _: None)
     except ProfileError as error:
         for name in reversed(started):
@@ -155,9 +147,8 @@ def menu_of(layout: Layout) -> MenuLayout:
 
 def begin_ledger(caller: Caller, *, empty: bool) -> None:
     """Create the initial accounts of a cluster without a profile."""
-    if initial_data.first_currency(caller) not in ("", CURRENCY) and not initial_data.has_system_accounts(
-        caller, CURRENCY
-    ):
+    is_foreign = initial_data.first_currency(caller) not in ("", CURRENCY)
+    if is_foreign and not initial_data.has_system_accounts(caller, CURRENCY):
         raise ClusterError(f"this ledger is not in {CURRENCY}, so it needs its profile: `kibubu up --profile FILE`")
     if _begin_as_demo(caller, empty=empty):
         demo.seed(caller)
@@ -171,9 +162,8 @@ def begin_with_profile(caller: Caller, profile: Profile, say: Say, *, empty: boo
 
     def seed() -> None:
         if _begin_as_demo(caller, empty=empty):
-            demo.seed_in_country(
-                caller, next(iter(customers.get("tier_by_id", {}).values()), customers["default_tier"])
-            )
+            tier = next(iter(customers.get("tier_by_id", {}).values()), customers["default_tier"])
+            demo.seed_in_country(caller, tier)
 
     apply_profile(profile, caller, say, seed=seed)
     if not had_overdraft and has_document(caller, "overdraft") and demo.is_there(caller):
@@ -218,7 +208,7 @@ def _finish_api_edge(layout: Layout, caller: Caller, say: Say, *, seed: bool) ->
     if seed:
         _prepare_api_edge(layout, say, with_sandbox=begin_sandbox(caller, say))
         start_service(layout, API)
-    wait_for_services(layout, [API], {API: lambda: answers_http(f"http://{layout.api_edge_address}/livez")})
+    wait_for_services(layout, [API], {API: lambda: health.answers_http(f"http://{layout.api_edge_address}/livez")})
 
 
 def begin_sandbox(caller: Caller, say: Say) -> bool:
@@ -246,9 +236,9 @@ def _demand_roles_once_proved(layout: Layout, say: Say) -> None:
     if roles_are_proved(layout.certificates):
         return
     tls = tls_paths(layout.certificates, "operator", OPERATOR)
-    servers = {address: (node_id, NODE) for node_id in NODE_IDS for address in addresses(layout, node_id)[:2]}
+    servers = {address: (node_id, NODE) for node_id in NODE_IDS for address in layout.addresses(node_id)[:2]}
     servers[layout.fraud_address] = (FRAUD, FRAUD)
-    silent = sorted({name for address, (name, role) in servers.items() if not proves_role(address, role, tls)})
+    silent = sorted({name for address, (name, role) in servers.items() if not health.proves_role(address, role, tls)})
     if silent:
         say(f"certificates: restart {', '.join(silent)}; `kibubu up` then makes callers check the roles of servers")
         return
@@ -263,15 +253,14 @@ def start_node(layout: Layout, caller: Caller, node_id: str) -> bool:
     """
     started = start_service(layout, node_id)
     if started:
-        wait_for_services(
-            layout, [node_id], {node_id: lambda: node_status(caller, layout.api_address(node_id)) is not None}
-        )
+        address = layout.api_address(node_id)
+        wait_for_services(layout, [node_id], {node_id: lambda: health.node_status(caller, address) is not None})
     return started
 
 
 def wait_for_services(layout: Layout, names: Collection[str], wanted: Mapping[str, Callable[[], bool]]) -> None:
     """Wait for all checks to pass. Raises ClusterError on a timeout, or if one of the services in `names` exits."""
-    problems = wait_healthy(
+    problems = health.wait_healthy(
         wanted,
         HEALTHY_TIMEOUT_S,
         lambda name: name in names and processes.find_process(layout.pid_file(name)) is None,

@@ -161,9 +161,8 @@ def pay(
     request.payment.question_max = _P.QUESTION_ID_DIGITS
     outcome = caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).MakePayment, request).outcome
     if outcome.question:
-        request.answer = ask(
-            _WARNINGS.get(outcome.warning, "") + QUESTIONS.get(outcome.question, "9 = have it checked")
-        )
+        question = QUESTIONS.get(outcome.question, "9 = have it checked")
+        request.answer = ask(_WARNINGS.get(outcome.warning, "") + question)
         outcome = caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).MakePayment, request).outcome
     if payment.kind == _P.PAYMENT_KIND_REMITTANCE and outcome.status_name == "payment_id_used_for_another_payment":
         outcome = _first_remittance(caller, payment) or outcome
@@ -218,25 +217,23 @@ def stop(caller: Caller, payer: str, named: str, currency: str) -> Report:
         raise RefusedError(answer.status_name)
     before = " before" if answer.duplicate else ""
     amount = f"{money(currency, answer.payment.amount_minor)} to {answer.payment.payee_name}"
-    return Report(
-        f"stopped{before}: {amount}; available {currency_of(currency).plain(answer.payer_available_minor)}",
-        currency=currency,
-        **fields_of(answer),
-    )
+    available = currency_of(currency).plain(answer.payer_available_minor)
+    return Report(f"stopped{before}: {amount}; available {available}", currency=currency, **fields_of(answer))
 
 
-def set_repeat_rule(caller: Caller, request_id: bytes, business: str, currency: str, minutes: int) -> str:
-    """Set a business's duplicate-payment window and return a line about it. Raises KibubuError or AccountNameError."""
+def set_repeat_rule(caller: Caller, business: str, currency: str, minutes: int) -> Report:
+    """Set a business's duplicate-payment window and report it. Raises KibubuError or AccountNameError."""
     handle = handle_of(business, currency)
     if handle.key not in ("till", "paybill", "agent"):
         raise KibubuError(f"BUSINESS: must be till:..., paybill:... or agent:..., is {business!r}")
     request = _P.SetRepeatRuleRequest(
-        request_id=request_id, business=handle.value, handle_key=handle.key, currency=currency, window_s=60 * minutes
+        request_id=new_id(), business=handle.value, handle_key=handle.key, currency=currency, window_s=60 * minutes
     )
     answer = caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).SetRepeatRule, request)
     if answer.status:
         raise RefusedError(answer.status_name, kind="CommandStatus")
-    return f"{business}: the same payment within {minutes} min is refused" if minutes else f"{business}: no rule"
+    rule = f"the same payment within {minutes} min is refused" if minutes else "no rule"
+    return Report(f"{business}: {rule}", business=business, currency=currency, window_s=request.window_s)
 
 
 def check_id(caller: Caller, agent: str, customer: str, currency: str, id_number: str, pin: str) -> Report:
@@ -332,7 +329,7 @@ def _looked_up(caller: Caller, **named: Any) -> payments_pb2.LookupPaymentRespon
     return caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).LookupPayment, request)
 
 
-def _named(caller: Caller, payment: str) -> payments_pb2.Payment:
+def find_payment(caller: Caller, payment: str) -> payments_pb2.Payment:
     """Return the payment with this receipt or ID. Raises KibubuError if it does not exist."""
     if len(payment) == 32:
         found = _looked_up(caller, payment_id=_id_of(payment, "the payment's id"))
@@ -345,7 +342,7 @@ def _named(caller: Caller, payment: str) -> payments_pb2.Payment:
 
 def propose(caller: Caller, payment_id: bytes, original: str, amount: str, *, return_fee: bool) -> Report:
     """Propose a reversal. `amount` is in the receiver's currency; empty means everything not yet reversed."""
-    payment = _named(caller, original)
+    payment = find_payment(caller, original)
     currency = payment.payee_currency or payment.currency
     amount_minor = parse_amount_minor(amount, currency_of(currency)) if amount else 0
     request = review_pb2.ProposeReversalRequest(
@@ -354,13 +351,9 @@ def propose(caller: Caller, payment_id: bytes, original: str, amount: str, *, re
     outcome = caller.leader(lambda c: review_pb2_grpc.ReviewServiceStub(c).ProposeReversal, request).outcome
     if outcome.gsma_code:
         raise RefusedError(outcome.status_name)
-    return Report(
-        f"{money(currency, outcome.amount_minor)} are reserved; another person must approve or reject "
-        f"{outcome.receipt}",
-        id=payment_id,
-        currency=currency,
-        **fields_of(outcome),
-    )
+    reserved = money(currency, outcome.amount_minor)
+    line = f"{reserved} are reserved; another person must approve or reject {outcome.receipt}"
+    return Report(line, id=payment_id, currency=currency, **fields_of(outcome))
 
 
 def decision_plan(caller: Caller, payment: str, *, release: bool) -> tuple[str, bytes]:
@@ -368,37 +361,26 @@ def decision_plan(caller: Caller, payment: str, *, release: bool) -> tuple[str, 
 
     Decide by that ID: another reversal of the same payment may be pending by the time the user answers.
     """
-    payment_id = id_named(caller, payment)
+    payment_id = find_payment(caller, payment).payment_id
     waiting = [one for one in _waiting_reversals(caller).reversals if payment_id in _ids_of([one])]
     if len(waiting) != 1:
-        return (
-            f"This {'approves' if release else 'rejects'} the reversal of {payment}, if exactly one is pending."
-        ), payment_id
+        verb = "approves" if release else "rejects"
+        return f"This {verb} the reversal of {payment}, if exactly one is pending.", payment_id
     (one,) = waiting
     amount, receiver, payer = money(one.currency, one.amount_minor), one.receiver.name, one.payer.name
-    plan = (
-        f"takes {amount} from {receiver} and gives it back to"
-        if release
-        else f"leaves {amount} with {receiver}; nothing goes back to"
-    )
+    plan = f"leaves {amount} with {receiver}; nothing goes back to"
+    if release:
+        plan = f"takes {amount} from {receiver} and gives it back to"
     return "; ".join([f"This {plan} {payer}", *_notes(one)]) + ".", one.payment_id
-
-
-def id_named(caller: Caller, payment: str) -> bytes:
-    return _named(caller, payment).payment_id
 
 
 def decide(caller: Caller, payment_id: bytes, *, release: bool) -> Report:
     verdict = review_pb2.VERDICT_RELEASE if release else review_pb2.VERDICT_REFUSE
-    request = review_pb2.DecideReversalRequest(payment_id=payment_id, verdict=verdict)
-    answer = caller.leader(lambda c: review_pb2_grpc.ReviewServiceStub(c).DecideReversal, request)
+    answer = ask_leader(caller, review_pb2.DecideReversalRequest(payment_id=payment_id, verdict=verdict))
     if answer.status:
         raise RefusedError(answer.status_name, kind="Status")
-    return Report(
-        f"{'given back' if release else 'left with the receiver'}, position {answer.position}",
-        given_back=release,
-        **fields_of(answer),
-    )
+    line = f"{'given back' if release else 'left with the receiver'}, position {answer.position}"
+    return Report(line, given_back=release, **fields_of(answer))
 
 
 def move_float(

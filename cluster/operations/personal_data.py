@@ -11,37 +11,20 @@ from pathlib import Path
 from typing import Any
 
 from kibubu.customers.v1 import personal_data_pb2 as pb
-from kibubu.customers.v1.personal_data_pb2_grpc import PersonalDataServiceStub
 from kibubu.payments.v1.payments_pb2 import PaymentKind
 
 from cluster.operations.accounts import find_account
+from cluster.operations.records import line_fields
 from cluster.output import enum_name, fields_of, json_line
 from kibubu_client.currencies import CURRENCIES, Currency
 from kibubu_shared.admin import progress
-from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.calls import Caller, ask_leader
 from kibubu_shared.admin.reports.customer_statement import CustomerStatement
 
 Export = dict[str, Any]  # as in the JSON output
 _EPOCH_DAY = date(1970, 1, 1)
 _ONE_LINE_EACH = ("statement", "sms_messages")  # long lists
 _WORDS = {"msisdn": "phone number", "id": "ID", "pin": "PIN", "sim": "SIM", "sms": "SMS", "bps": "(basis points)"}
-
-
-def propose_erasure(caller: Caller, person: pb.Person, *, validate_only: bool) -> pb.ProposeErasureResponse:
-    request = pb.ProposeErasureRequest(person=person, validate_only=validate_only)
-    response: pb.ProposeErasureResponse = caller.leader(lambda c: PersonalDataServiceStub(c).ProposeErasure, request)
-    return response
-
-
-def place_hold(caller: Caller, person: pb.Person, reference: str) -> pb.PlaceLegalHoldResponse:
-    request = pb.PlaceLegalHoldRequest(person=person, reference=reference)
-    response: pb.PlaceLegalHoldResponse = caller.leader(lambda c: PersonalDataServiceStub(c).PlaceLegalHold, request)
-    return response
-
-
-def propose_release(caller: Caller, person: pb.Person, reference: str) -> str:
-    request = pb.ProposeLegalHoldReleaseRequest(person=person, reference=reference)
-    return str(caller.leader(lambda c: PersonalDataServiceStub(c).ProposeLegalHoldRelease, request).proposal_id)
 
 
 def whose(accounts: Sequence[int]) -> str:
@@ -60,7 +43,7 @@ def export(
     caller: Caller, person: pb.Person, from_console: Callable[[list[int]], dict[str, Any]] | None
 ) -> tuple[Export, Sequence[int]]:
     """Return a person's data, and the similar accounts, which the person must not learn of."""
-    found = caller.leader(lambda c: PersonalDataServiceStub(c).ExportCustomer, pb.ExportCustomerRequest(person=person))
+    found = ask_leader(caller, pb.ExportCustomerRequest(person=person))
     numbers = [account.account_number for account in found.accounts]
     in_console = from_console(numbers) if from_console is not None and numbers else {}
     accounts = []
@@ -86,9 +69,7 @@ def _standing_order(order: Any) -> dict[str, Any]:
 
 def _statement(caller: Caller, number: int) -> dict[str, Any]:
     account = find_account(caller, f"#{number}")
-    lines = progress.counted("lines read", CustomerStatement(caller, account).lines)
-    kinds = PaymentKind.DESCRIPTOR
-    shown = [fields_of(line, "reservation") | {"kind": enum_name(kinds, line.kind)} for line in lines]
+    shown = line_fields(progress.counted("lines read", CustomerStatement(caller, account).lines))
     return {"account_number": number, "name": account.name, "statement": shown}
 
 

@@ -17,13 +17,14 @@ from datetime import UTC, datetime
 import tomli_w
 from kibubu.config.v1 import config_pb2 as pb
 
+from cluster.operations.documents import get_document
 from cluster.profile.reading import DATE_FIELDS, Content, Profile, for_products
 from cluster.setup import initial_data, products
 from cluster.setup.initial_data import FirstAccount, ask_once_upgraded, create_accounts, look_up
 from kibubu_client.country_clock import Clock
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.errors import InvalidRequestError, KibubuError
-from kibubu_shared.admin.calls import Caller, ask_leader
+from kibubu_shared.admin.calls import Caller, all_items
 from kibubu_shared.admin.ids import fixed_id
 from kibubu_shared.admin.progress import Say
 from kibubu_shared.admin.vocabulary import COMMAND_DONE, COMMAND_WAITS, AccountKind
@@ -85,7 +86,7 @@ def preview_profile(
 def _check_ledger(profile: Profile, caller: Caller) -> bool:
     """Refuse a ledger of another country or currency. Return whether the ledger is still without accounts."""
     currency = initial_data.first_currency(caller)
-    stamped = _last_stamped(caller, _document(caller, "tiers", "tiers"))
+    stamped = _last_stamped(caller, get_document(caller, "tiers", "tiers"))
     profile.check_place(_country_in(stamped) if stamped else "", currency)
     return not currency
 
@@ -93,7 +94,7 @@ def _check_ledger(profile: Profile, caller: Caller) -> bool:
 def _wanted(profile: Profile, caller: Caller) -> dict[str, Content]:
     """Return the documents to store. They include terms that close a disabled product to new business from today."""
     newest = {
-        kind: _content(_document(caller, kind, keys[-1]))
+        kind: _content(get_document(caller, kind, keys[-1]))
         for kind in DATE_FIELDS
         if (keys := _dated_keys(caller, kind, profile.operator.currency))
     }
@@ -125,7 +126,7 @@ def _change(
     profile: Profile, caller: Caller, step: Step, wanted: Content, say: Say, *, may_overwrite: bool
 ) -> pb.PutDocumentRequest | None:
     """Return the request that updates a document, or None if the document stays as it is."""
-    replaced = current = _document(caller, step.kind, step.key)
+    replaced = current = get_document(caller, step.kind, step.key)
     today, today_key, keys = _midnight(profile), step.key, list[str]()
     if step.kind in DATE_FIELDS:
         today_key = _key_of(step.kind, wanted | {"effective": today, "effective_date": today.date()})
@@ -136,7 +137,7 @@ def _change(
         for key in (one for one in keys if one != step.key and one > min(step.key, today_key)):
             step.state = "kept"
             say(f"{step.kind}: the ledger also has {key}, which applies from then until a document with a later date")
-        replaced = _document(caller, step.kind, max((key for key in keys if key <= step.key), default=step.key))
+        replaced = get_document(caller, step.kind, max((key for key in keys if key <= step.key), default=step.key))
     if _content(current) == wanted:
         return None
     stamped = _last_stamped(caller, replaced)
@@ -184,7 +185,7 @@ def _lacks_earlier_step(profile: Profile, caller: Caller, refusal: str) -> bool:
     if absent := re.search(r"there is no tier (\d+)", refusal):
         return any(one.get("number") == int(absent[1]) for one in tiers["tier"])
     if "the lowest tier" in refusal:
-        return _content(_document(caller, "tiers", "tiers")) != tiers
+        return _content(get_document(caller, "tiers", "tiers")) != tiers
     return re.search("first create an account|allowed to go below zero|there is no paybill", refusal) is not None
 
 
@@ -232,19 +233,9 @@ def _open_accounts(profile: Profile, caller: Caller) -> None:
             create_accounts(caller, [one])
 
 
-def _document(caller: Caller, kind: str, key: str, version: int = 0) -> pb.Document:
-    found: pb.Document = ask_leader(caller, pb.GetDocumentRequest(kind=kind, key=key, version=version)).document
-    return found
-
-
 def _dated_keys(caller: Caller, kind: str, currency: str) -> list[str]:
-    request, keys = pb.ListDocumentsRequest(kind=kind), list[str]()
-    while True:
-        page = ask_leader(caller, request)
-        keys += [one.key for one in page.documents if one.key.startswith(currency)]
-        if not page.next_page_token:
-            return keys
-        request.page_token = page.next_page_token
+    documents = all_items(caller, pb.ListDocumentsRequest(kind=kind), "documents")
+    return [one.key for one in documents if one.key.startswith(currency)]
 
 
 def _content(document: pb.Document) -> Content:
@@ -267,7 +258,7 @@ def _country_in(document: pb.Document) -> str:
 def _last_stamped(caller: Caller, newest: pb.Document) -> pb.Document | None:
     """Return the last version of a document that a profile wrote."""
     for version in range(newest.version, 0, -1):
-        one = _document(caller, newest.kind, newest.key, version)
+        one = get_document(caller, newest.kind, newest.key, version)
         if (body := one.body.decode()) == _stamped(body.partition("\n")[2], _country_in(one), version):
             return one
     return None

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import difflib
-from datetime import UTC, datetime
 
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 
-from cluster.output import Report, fields_of
+from cluster.output import Report, fields_of, utc
 from kibubu_client.errors import KibubuError
 from kibubu_shared.admin.calls import Caller
 from kibubu_shared.admin.command_name import command_name
@@ -36,18 +35,11 @@ def listed(caller: Caller, *, decided: bool) -> Report:
     from rich.table import Table
 
     found = list(all_proposals(caller, decided=decided))
-    table = Table()
-    for title in ("proposal", "what", "by", "since (UTC)", "state"):
-        table.add_column(title)
+    table = Table("proposal", "what", "by", "since (UTC)", "state")  # A proposal may concern several countries.
     for one in found:
         state = _STATES[one.state] + (f" by {one.checker}" if one.checker else "")
-        table.add_row(one.proposal_id, one.what, one.maker, f"{_proposed_at(one):%d/%m/%Y %H:%M}", state)
+        table.add_row(one.proposal_id, one.what, one.maker, utc(one.propose_time_ns, "%d/%m/%Y %H:%M"), state)
     return Report(table, proposals=found)
-
-
-def _proposed_at(one: config_pb2.Proposal) -> datetime:
-    """Return the proposal's time in UTC, because a proposal may concern several countries."""
-    return datetime.fromtimestamp(one.propose_time_ns // 1_000_000_000, UTC)
 
 
 def get_proposal(caller: Caller, proposal_id: str) -> config_pb2.Proposal:
@@ -61,7 +53,7 @@ def get_proposal(caller: Caller, proposal_id: str) -> config_pb2.Proposal:
 
 def shown(one: config_pb2.Proposal) -> str:
     """Describe a proposal, with a diff against the current state."""
-    lines = [f"{one.what}: proposed by {one.maker} on {_proposed_at(one):%d/%m/%Y %H:%M:%S} UTC"]
+    lines = [f"{one.what}: proposed by {one.maker} on {utc(one.propose_time_ns, '%d/%m/%Y %H:%M:%S')} UTC"]
     lines.append(f"  {_STATES[one.state]}" + (f" by {one.checker}: {one.outcome}" if one.checker else ""))
     lines += [f"  reason: {one.rejection_reason}"] if one.rejection_reason else []
     lines += [f"  {fact.name}: {fact.value}" + f" (now: {fact.before})" * bool(fact.before) for fact in one.facts]

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import click
 from kibubu.admin.v1 import admin_pb2
-from kibubu.config.v1 import config_pb2
 from kibubu.rails.v1 import reconciliation_pb2 as pb
 from rich.console import Group
 from rich.table import Table
@@ -117,15 +116,13 @@ def recover(caller: Caller, statements: Mapping[str, str], *, write_off: bool, l
     reports = [documents.set_job_paused(caller, name, is_paused=False) for name in paused]
     proposals = [one.fields["proposal_id"] for one in reports if "proposal_id" in one.fields]
     notes = [f"An operator paused {name}. Resume it with `{command_name()} job resume {name}`." for name in kept]
-    text = (
-        "\n".join([str(one.text) for one in reports] + notes)
-        or "No partner waits for a statement, and no job is paused."
-    )
+    lines = [str(one.text) for one in reports] + notes
+    text = "\n".join(lines) or "No partner waits for a statement, and no job is paused."
     return Report(text, next_step="approve" if proposals else "", proposal_ids=proposals)
 
 
 def _is_paused_by_operator(caller: Caller, job: str) -> bool:
-    body = ask_leader(caller, config_pb2.GetDocumentRequest(kind="job", key=job)).document.body
+    body = documents.get_document(caller, "job", job).body
     return bool(tomllib.loads(body.decode("utf-8-sig")).get("paused"))
 
 

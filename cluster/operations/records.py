@@ -14,19 +14,18 @@ from kibubu.audit.v1 import audit_pb2, audit_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2
 from kibubu.ledger.v1.ledger_pb2 import Account
 from kibubu.payments.v1.payments_pb2 import GetLanguageRequest, PaymentKind
-from kibubu.payments.v1.payments_pb2_grpc import PaymentsServiceStub
 from rich import box
-from rich.console import Console
+from rich.console import Console, JustifyMethod
 from rich.table import Table
 from rich.text import Text
 
 from cluster import output
 from cluster.operations.accounts import find_account
-from cluster.output import Report, enum_name, fields_of
+from cluster.output import Report, enum_name, escaped, fields_of
 from kibubu_client.country_clock import Clock
 from kibubu_client.currencies import Currency, currency_of_ledger
 from kibubu_shared.admin import progress
-from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.calls import Caller, ask_leader
 from kibubu_shared.admin.money import money
 from kibubu_shared.admin.reports import books, customer_statement
 from kibubu_shared.admin.reports.books import PDF_LINES_MAX, party_fields, party_text, write_csv
@@ -38,9 +37,8 @@ _TEXT_CELLS_MIN = 10  # Wide enough for a date, a receipt or a phone number.
 def print_statement(console: Console, statement: CustomerStatement, period: str) -> None:
     titles, rows = customer_statement.table(list(statement.lines), statement.currency)
     console.print(Text("\n".join(customer_statement.heading(statement, period))))
-    console.print(
-        _table_of_payments(titles, rows, console.width) if rows else customer_statement.NO_PAYMENTS, crop=False
-    )
+    shown = _table_of_payments(titles, rows, console.width) if rows else customer_statement.NO_PAYMENTS
+    console.print(shown, crop=False)
     sums = Table.grid(padding=(0, 2))
     sums.add_column()
     sums.add_column(justify="right")
@@ -98,9 +96,8 @@ def operator_statement(caller: Caller, wanted: StatementOptions, console: Consol
 
         printed = list(islice(lines, PDF_LINES_MAX + 1))
         ends = books.ends_of(caller, number, printed, from_ns)
-        period = (
-            customer_statement.period_text(wanted.first_day, wanted.last_day) if from_ns or to_ns else "all transfers"
-        )
+        days = wanted.first_day, wanted.last_day
+        period = customer_statement.period_text(*days) if from_ns or to_ns else "all transfers"
         write_pdf(wanted.pdf_file, Heading(found.name, wanted.account, currency, period, *ends), printed)
         return len(printed)
     if output.is_json():
@@ -131,15 +128,16 @@ def statement_for_customer(caller: Caller, wanted: StatementOptions, console: Co
 
         write_customer_pdf(wanted.pdf_file, statement, period, translate)
     elif output.is_json():
-        kinds = PaymentKind.DESCRIPTOR
-        output.result(
-            lines=[fields_of(one, "reservation") | {"kind": enum_name(kinds, one.kind)} for one in statement.lines]
-        )
+        output.result(lines=line_fields(statement.lines))
     else:
         print_statement(console, statement, "the latest payments" if wanted.lines_max else period)
     totals = asdict(statement.totals) | {"opening_minor": statement.totals.opening_minor}
     output.result(name=found.name, currency=statement.currency.letters, totals=totals)
     return statement.totals.lines
+
+
+def line_fields(lines: Iterable[ledger_pb2.StatementLine]) -> list[dict[str, object]]:
+    return [fields_of(one, "reservation") | {"kind": enum_name(PaymentKind.DESCRIPTOR, one.kind)} for one in lines]
 
 
 def _translator(caller: Caller, account: Account, offered: Sequence[str]) -> customer_statement.Translate:
@@ -149,7 +147,7 @@ def _translator(caller: Caller, account: Account, offered: Sequence[str]) -> cus
     language = ""
     if phone := next((one.value for one in account.handles if one.key == "msisdn"), ""):
         request = GetLanguageRequest(msisdn=phone, currency=currency_of_ledger(account.ledger).letters)
-        language = caller.leader(lambda channel: PaymentsServiceStub(channel).GetLanguage, request).language
+        language = ask_leader(caller, request).language
     if offered and language not in offered:
         language = offered[0]
     return gettext.translation(STATEMENT_DOMAIN, FOLDER, [language], fallback=True).gettext
@@ -158,12 +156,8 @@ def _translator(caller: Caller, account: Account, offered: Sequence[str]) -> cus
 def _table_of_legs(title: str, lines: Iterable[books.BookLine], currency: Currency) -> Table:
     table = Table(title=Text(title, style="table.title"))
     for column in ("time", "receipt", "kind", "in or out", "other", "balance", "note"):
-        table.add_column(
-            column,
-            justify="right" if column in ("in or out", "balance") else "left",
-            overflow="fold",
-            no_wrap=column == "receipt",  # Users copy receipts.
-        )
+        justify: JustifyMethod = "right" if column in ("in or out", "balance") else "left"
+        table.add_column(column, justify=justify, overflow="fold", no_wrap=column == "receipt")  # Users copy receipts.
     for line in lines:
         table.add_row(
             f"{line.time:%d/%m %H:%M:%S}", line.receipt, line.kind,
@@ -191,7 +185,7 @@ def audit_records(caller: Caller, request: audit_pb2.ListAuditRecordsRequest, li
     lines = [line for record in records for line in _audit_lines(record, accounts, clock)] or ["No records match."]
     if request.page_token:
         lines.append(f"For older records, repeat the command with --page {request.page_token}.")
-    return Report("\n".join(map(_printable, lines)), records=records, next_page_token=request.page_token or None)
+    return Report("\n".join(map(escaped, lines)), records=records, next_page_token=request.page_token or None)
 
 
 def _accounts_in(caller: Caller, records: list[audit_pb2.AuditRecord]) -> _Accounts:
@@ -223,8 +217,3 @@ def _described(change: audit_pb2.Change, accounts: _Accounts) -> str:
         payee = books.party_text(accounts[change.credit_account_number])
         return f"{change.action} of {amount} from {account} to {payee}"
     return f"{change.action} {change.document or account}".strip()
-
-
-def _printable(line: str) -> str:
-    """Escape control characters. Audited people choose names and reasons, so these must not control the terminal."""
-    return "".join(one if one.isprintable() else one.encode("unicode_escape").decode() for one in line)

@@ -116,7 +116,7 @@ def test_help_lists_the_standard_name_and_the_old_name_still_works(group: str, n
 
 
 def test_a_command_without_a_section_is_still_listed() -> None:
-    root = Root("kibubu", places={"up": ".local:up", "down": ".local:down"}, sections={"Begin": ["up"], "Empty": ["x"]})
+    root = Root("kibubu", modules={".local": ["up", "down"]}, sections={"Begin": ["up"], "Empty": ["x"]})
     assert (
         CliRunner()
         .invoke(root, ["--help"])

@@ -1,10 +1,12 @@
 """The `kibubu` command imports only what the work at hand needs."""
 
+import ast
 import os
 import subprocess
 import sys
 from pathlib import Path
 
+from cluster.commands import lazy
 from cluster.setup.config_files import prepare
 from kibubu_shared.admin.layout import Layout
 
@@ -69,3 +71,10 @@ def test_slow_libraries_are_imported_only_when_needed(tmp_path: Path) -> None:
         "rich",
         "sklearn",
     }
+
+
+def test_lazy_modules_are_those_that_type_checkers_see() -> None:
+    (checked,) = (one for one in ast.parse(Path(lazy.__file__).read_bytes()).body if isinstance(one, ast.If))
+    imports = [one for one in checked.body if isinstance(one, ast.ImportFrom)]
+    paths = {name.asname or name.name: f"{one.module}.{name.name}" for one in imports for name in one.names}
+    assert paths == {name: one._path for name, one in vars(lazy).items() if isinstance(one, lazy._LazyModule)}

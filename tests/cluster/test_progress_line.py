@@ -14,7 +14,7 @@ ERASE = "\r\x1b[K"
 # Each step of this `down` lasts until the test has seen its bar and presses Enter.
 PROGRAM = """
 import sys
-from cluster import confirmation, output, progress_line
+from cluster import command_tree, confirmation, output
 from cluster.cli import main
 from cluster.commands import local
 from kibubu_shared.admin import progress
@@ -28,7 +28,7 @@ def down():
     confirmation.confirm("This stops n1.", yes=False)
     output.result("stopped", node="n1")
 
-local.down.callback, progress_line.DELAY_S = down, 0
+local.down.callback, command_tree.BAR_DELAY_S = down, 0
 main(prog_name="kibubu")
 """
 

@@ -7,11 +7,9 @@ import re
 from collections.abc import AsyncIterator
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import pytest
 from kibubu.business.v1.operations_pb2 import Submission
-from kibubu.business.v1.operations_pb2_grpc import OperationsServiceStub
 
 from api_edge import limits
 from kibubu_shared.admin.access.certificates import TlsPaths
@@ -98,10 +96,11 @@ async def test_an_operator_is_the_second_person(api: Api) -> None:
 
 
 async def test_a_node_without_the_service_is_named_as_older(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    def of_newer_release(stub: Any, channel: Any) -> None:
-        stub.ListOperations = channel.unary_unary("/kibubu.business.v1.OperationsService/Newer", lambda _: b"")
 
-    monkeypatch.setattr(OperationsServiceStub, "__init__", of_newer_release)
+    path = "/kibubu.business.v1.OperationsService/Newer"
+    monkeypatch.setattr(
+        "kibubu_shared.admin.calls.method_for", lambda _: lambda channel: channel.unary_unary(path, lambda _: b"")
+    )
     assert "runs an older release" in await run("approval list", fails=True)
 
 

@@ -90,10 +90,11 @@ def test_statement_is_reconciled_and_its_difference_is_settled(caller, tmp_path)
     assert "No difference" in rails("differences", "--currency", "KES")
 
 
-def test_recovery_asks_for_statements_and_approvals_before_it_resumes(caller, tmp_path):
+def test_recovery_asks_for_statements_and_approvals_before_it_resumes(caller, tmp_path, monkeypatch):
     def recover(*options):
         return json.loads(rails("recover", "--yes", "-o", "json", *options))
 
+    monkeypatch.setattr(staff, "BATCH_MAX", 2)  # Both mismatches are recorded in one call.
     hub, file, day = caller.hub, tmp_path / "hub.csv", HOME.date_of(caller.hub.leader.now_ns)
     file.write_text(f"date,reference,direction,amount,party\n{day},A,in,7.00,0712000002\n{day},B,out,9.00,\n")
     restored(hub.node)

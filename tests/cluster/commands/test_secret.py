@@ -16,7 +16,7 @@ TOLD = """
 import sys
 from pathlib import Path
 import click
-from cluster.commands.secret import SECRET
+from cluster.commands.shared_options import SECRET
 
 @click.command()
 @click.argument("amount")
