@@ -34,11 +34,11 @@ MODULES = {
     ".pay": ["pay", "check-id", "own-limit", "repeat-rule", "reversal", "stop-payment", "transfer"],
     ".profile": ["init", "profile"],
     ".rails": ["connector", "rails"],
+    ".simulate": ["simulate"],
     ".status": ["doctor", "logs", "status", "verify"],
     ".wallet_services": ["overdraft", "savings"],
     "cluster.bench.command": ["bench"],
     "cluster.chaos.command": ["chaos"],
-    "cluster.chaos.simulate_command": ["simulate"],
     "cluster.cli": ["completion"],
 }
 SECTIONS = {

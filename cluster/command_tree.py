@@ -28,10 +28,29 @@ _FORMAT = "output_format"
 _Names = Mapping[str, Sequence[str]]
 
 
+def _load(module: str, name: str) -> Any:
+    """Import a command. If kibubu-host omits it, return a command that says how to get it."""
+    try:
+        return getattr(importlib.import_module(module, "cluster.commands"), name.replace("-", "_"))
+    except ModuleNotFoundError as error:
+        if error.name != f"cluster.{name}":
+            raise
+
+    @click.command(name, context_settings={"ignore_unknown_options": True, "allow_extra_args": True})
+    def omitted() -> None:
+        """Not part of kibubu-host. Install the kibubu distribution to use it."""
+        raise errors.CommandError(
+            f"kibubu-host does not include `kibubu {name}`; install the kibubu distribution in an environment of "
+            "its own, and run the command there"
+        )
+
+    return omitted
+
+
 class _LazyCommands(UserDict[str, Any]):
     def __getitem__(self, name: str) -> Any:
         if isinstance(module := self.data[name], str):
-            self.data[name] = getattr(importlib.import_module(module, "cluster.commands"), name.replace("-", "_"))
+            self.data[name] = _load(module, name)
             _add_common_options(self.data[name])
         return self.data[name]
 

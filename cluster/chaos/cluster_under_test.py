@@ -138,7 +138,7 @@ class ClusterUnderTest:
 
         It first waits for the addresses to be free, because an exiting process holds them until its last thread ends.
         """
-        addresses = services.addresses(self.layout, name)
+        addresses = self.layout.addresses(name)
         wait_for(lambda: not any(listens(address) for address in addresses), ADDRESS_WAIT_S)
         layout = self.layout
         if launch is not None:

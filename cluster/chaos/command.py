@@ -113,7 +113,7 @@ def _folder(results: Path, scenario: str, seed: int) -> Path:
 
 def _platform(seed: int, kills: int, results: Path, *, keep: bool) -> None:
     from cluster.chaos.scenarios import forbidden
-    from cluster.chaos.simulate_command import run_simulator
+    from cluster.commands.simulate import run_simulator
 
     sources = map(click.get_current_context().get_parameter_source, ("names", "seconds", "stored", "think_ms"))
     if click.core.ParameterSource.COMMANDLINE in sources:

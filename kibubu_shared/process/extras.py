@@ -38,10 +38,11 @@ LIBRARIES = {
     "hsm": ("python-pkcs11",),
     "brokers": ("nats-py", "confluent-kafka"),
     "training": (*_KERNELS, *_LEARNERS, "scipy", "jinja2", "polars", "pyarrow", "matplotlib"),
-    "bench": (*_NODE, *_EDGE, *_FRAUD, "matplotlib", "tigerbeetle"),  # Benchmarks start whole clusters.
+    "bench": ("tigerbeetle",),  # kibubu-host has no benchmarks.
 }
 # A host's node can receive an archive from another node at any time, so it always has these libraries.
-OF_HOSTS = LIBRARIES | {extra: (*LIBRARIES[extra], *LIBRARIES["archive"]) for extra in ("node", "bench")}
+OF_HOSTS = {extra: names for extra, names in LIBRARIES.items() if extra != "bench"}
+OF_HOSTS["node"] += LIBRARIES["archive"]
 OF_SERVICE = {
     "node": "node", "backup": "node", "fraud": "fraud", "review": "console",
     "edge": "edge", "sms": "edge", "smpp": "edge", "api": "edge", "connectors": "edge",
@@ -49,8 +50,7 @@ OF_SERVICE = {
 OF_LOCAL_CLUSTER = ("node", "edge", "fraud")
 # A library can belong to several extras. The module that tried to import it decides which extra is suggested.
 _OF_CODE = {
-    "cluster.bench": "bench", "cluster.chaos": "bench", "kibubu_shared.admin.reports.statement_pdf": "pdf",
-    "fraud": "training", "node": "node", "console": "console",
+    "kibubu_shared.admin.reports.statement_pdf": "pdf", "fraud": "training", "node": "node", "console": "console",
 }  # fmt: skip
 _LIBRARY_OF_MODULE = {
     "fpdf": "fpdf2",

@@ -15,10 +15,10 @@ import pytest
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-from cluster.chaos.cluster_under_test import wait_for
 from cluster.chaos.scenarios import forbidden
 from cluster.chaos.testbed import ChaosTestbed, open_testbed
 from cluster.harness.packed_transfers import IdSource, fresh_batch, template
+from cluster.harness.probes import wait_for
 from cluster.operations import inspection
 from cluster.operations.accounts import find_account
 from cluster.setup import demo

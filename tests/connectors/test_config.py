@@ -12,7 +12,6 @@ from cluster.setup.products import ROUTES_FILE
 from connectors.config import load_config
 from connectors.simulator import __main__ as simulator
 from kibubu_shared.admin.layout import CONNECTORS, SIMULATOR, Layout
-from kibubu_shared.admin.nodes import services
 from kibubu_shared.process.config import ConfigError
 from node.products.rails.terms import PLANS
 from tests.cluster.command import kibubu
@@ -32,7 +31,7 @@ def test_the_demo_calls_only_its_simulator(layout: Layout) -> None:
     assert all(one.table.url.startswith("http://127.0.0.1:23047/") for one in partners.values())
     assert partners.keys() == PLANS.parse(ROUTES_FILE.read_bytes()).partners.keys()
     assert simulator.load_config(layout.config_file(SIMULATOR)).file.listen.http == "127.0.0.1:23047"
-    every = [address for name in layout.services for address in services.addresses(layout, name)]
+    every = [address for name in layout.services for address in layout.addresses(name)]
     assert len(set(every)) == len(every) == len(layout.ports)
 
 

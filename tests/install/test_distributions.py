@@ -39,9 +39,12 @@ def test_the_wheel_has_every_file_of_every_package():
     assert wanted - set(files_of(wheel("kibubu"))) == set()
 
 
-def test_a_host_with_all_extras_has_the_whole_application():
-    assert files_of(wheel("kibubu-host")) == files_of(wheel("kibubu"))
-    of_extras = [pin for extra, pins in PROJECT["optional-dependencies"].items() if extra != "dev" for pin in pins]
+def test_a_host_with_all_extras_has_everything_but_benchmarks_and_chaos_runs():
+    tools = ("cluster/bench/", "cluster/chaos/", "cluster/harness/")
+    wanted = {name: crc for name, crc in files_of(wheel("kibubu")).items() if not name.startswith(tools)}
+    assert files_of(wheel("kibubu-host")) == wanted
+    extras = PROJECT["optional-dependencies"]
+    of_extras = [pin for extra in extras.keys() - {"dev", "bench"} for pin in extras[extra]]
     of_host = {line.partition(";")[0] for line in requirements_of(wheel("kibubu-host"))}
     assert of_host == {*PROJECT["dependencies"], *of_extras}
 

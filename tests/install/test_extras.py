@@ -27,7 +27,6 @@ CODE = {
     "edge": "ussd_edge api_edge connectors",
     "console": "console",
     "training": "fraud",
-    "bench": "cluster.bench cluster.chaos cluster.harness",
     "pdf": "kibubu_shared.admin.reports.statement_pdf kibubu_shared.admin.reports.customer_statement",
 }
 
@@ -80,12 +79,20 @@ def test_the_simulator_needs_no_checkout(tmp_path):
 @pytest.mark.unhurried
 @pytest.mark.parametrize(
     ("command", "extras"),
-    [("up", "node,edge,fraud"), ("fraud train", "training"), ("bench --quick", "bench"), ("simulate", "node")],
+    [("up", "node,edge,fraud"), ("fraud train", "training"), ("simulate", "node")],
 )
 def test_a_command_says_which_extra_it_lacks(tmp_path, command, extras):
     printed = Person(with_extra(""), tmp_path).types(f"kibubu {command}", status=1)
     assert printed.endswith(f"-m pip install 'kibubu-host[{extras}] @ {wheel('kibubu-host').as_uri()}'\n")
     assert "Traceback" not in printed
+
+
+@pytest.mark.unhurried
+@pytest.mark.parametrize("command", ["bench --quick", "chaos --kills 1"])
+def test_a_host_says_where_to_get_benchmarks_and_chaos_runs(tmp_path, command):
+    person = Person(with_extra(""), tmp_path)
+    assert "install the kibubu distribution" in person.types(f"kibubu {command}", status=1)
+    assert "Not part of kibubu-host" in person.types("kibubu --help")
 
 
 @pytest.mark.cluster

@@ -9,7 +9,7 @@ from dataclasses import replace
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 
 from cluster.chaos import shim
-from cluster.chaos.cluster_under_test import wait_for
+from cluster.harness.probes import wait_for
 from cluster.operations import lifecycle
 from cluster.packages import TEST_CACHE
 from kibubu_client.country_clock import clock_of
@@ -18,7 +18,7 @@ from kibubu_shared.admin.calls import operator_caller
 from kibubu_shared.admin.layout import CURRENCY, NODE_IDS, PROJECT_ROOT, Launch, Layout, free_port_base
 from kibubu_shared.admin.nodes import processes, services
 from kibubu_shared.admin.nodes.health import find_leader, listens
-from kibubu_shared.admin.nodes.services import addresses, process_environment, start_service
+from kibubu_shared.admin.nodes.services import process_environment, start_service
 from tests.cluster.command import environment
 from tests.simulation.platform import planted
 
@@ -89,7 +89,7 @@ class MixedCluster:
     def restart(self, layout, name):
         processes.stop(layout.pid_file(name))
         start_service(layout, name)
-        assert wait_for(lambda: all(map(listens, addresses(layout, name))), WAIT_S_MAX), f"{name} does not start"
+        assert wait_for(lambda: all(map(listens, layout.addresses(name))), WAIT_S_MAX), f"{name} does not start"
         print(f"restarted {name}")
 
     def hand_lead_to(self, node):

@@ -9,7 +9,7 @@ import pytest
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
 
-from cluster.chaos.cluster_under_test import wait_for
+from cluster.harness.probes import wait_for
 from cluster.operations import lifecycle
 from cluster.setup.config_files import prepare
 from kibubu_shared.admin.calls import operator_caller

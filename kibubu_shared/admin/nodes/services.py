@@ -47,9 +47,6 @@ def start_service(layout: Layout, name: str) -> bool:
         raise ClusterError(str(error)) from error
 
 
-addresses = Layout.addresses
-
-
 def process_environment() -> dict[str, str]:
     paths = [str(PROJECT_ROOT), str(PROJECT_ROOT / "proto" / "gen")]
     if os.environ.get("PYTHONPATH"):

@@ -60,7 +60,7 @@ def test_a_python_that_is_not_there_is_named(tmp_path: Path) -> None:
 
 
 def test_every_process_has_its_own_addresses(layout: Layout) -> None:
-    every = [address for name in layout.services for address in services.addresses(layout, name)]
+    every = [address for name in layout.services for address in layout.addresses(name)]
     assert len(set(every)) == len(every) == len(layout.ports)
     assert set(layout.services) == {*NODE_IDS, FRAUD, EDGE, SMS, REVIEW, API, PROMETHEUS}
 

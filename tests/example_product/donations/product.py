@@ -10,17 +10,17 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import KindTerms, new_kind
-from node.service.approvals.proposals import ProposalPolicy, Proposals
+from node.service.approvals.proposals import ProposalPolicy
 from node.service.approvals.summaries import Summary
 from node.service.payments import plain_orders
 from node.service.payments.order import Order, Request
 from node.service.payments.view import LedgerView
-from node.service.product import NodeParts, PaymentType, Product, Service
+from node.service.product import PaymentType, Product, ProductServicer, Service
 from node.service.records.codecs import NUMBER_KEY, TEXT
 from node.service.records.record_type import RecordType
 from node.service.rpc.auth import person_of
 from node.service.rpc.errors import InvalidRequestError
-from node.service.rpc.guard import Servicer, leader_only
+from node.service.rpc.guard import leader_only
 from node.service.rpc.roles import FINANCE
 from node.storage.books.ledger_store import LedgerStore
 
@@ -50,11 +50,7 @@ NEW_CHARITY = ProposalPolicy("new-charity", summarise, roles=frozenset({FINANCE}
 
 
 # 4. The service. A real product generates its messages and `add_to_server` from a .proto file.
-class DonationsServicer(Servicer):
-    def __init__(self, parts: NodeParts) -> None:
-        self._view, self._guard = parts.view, parts.guard
-        self._proposals = Proposals(parts.view.store, parts.admission, parts.view.time_ns)
-
+class DonationsServicer(ProductServicer):
     @leader_only
     async def ProposeCharity(self, paybill: StringValue, context: Any) -> StringValue:  # noqa: N802
         """Proposes a Kenyan paybill as a charity, and returns the proposal's ID."""

@@ -24,10 +24,11 @@ from types import SimpleNamespace
 import grpc
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 
-from cluster.chaos.cluster_under_test import NotRecoveredError, open_cluster, wait_for
+from cluster.chaos.cluster_under_test import NotRecoveredError, open_cluster
 from cluster.chaos.faults.processes import leader_killed
 from cluster.chaos.testbed import open_testbed
 from cluster.chaos.traffic import Preload
+from cluster.harness.probes import wait_for
 from cluster.operations import inspection
 from cluster.setup import config_files
 from kibubu_client.attempts import MAYBE_HAPPENED, failure_of
