@@ -9,11 +9,12 @@ from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from functools import partial
 from typing import Any
 
-from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
+from kibubu.admin.v1 import admin_pb2 as pb
+from kibubu.admin.v1 import admin_pb2_grpc
 
 from kibubu_shared.process.memory import spare_bytes
 from node.consensus.contract import Consensus
-from node.jobs.storage_maintenance import Archiver
+from node.jobs.storage_maintenance import CHECKPOINT_S_MAX, Archiver
 from node.ledger.history import AppliedBatch
 from node.ledger.state import CHAIN_START
 from node.service import sources
@@ -32,9 +33,9 @@ from node.storage.books.scrub import Journal, Scrubber
 from node.storage.books.verify import VerifyReport
 from node.storage.damage import STORAGE_FAILURES
 
-CHECKPOINT_S_MAX = 30.0  # entries that are not checkpointed within this time are not verified
 _POLL_S = 0.01
 _TICKET_BYTES = 16
+_REPORTED = ("ok", "position", "batches", "transfers", "accounts", "problems", "chain_hash", "state_hash")
 
 
 class AdminServicer(Servicer, admin_pb2_grpc.AdminServiceServicer):
@@ -66,24 +67,24 @@ class AdminServicer(Servicer, admin_pb2_grpc.AdminServiceServicer):
         self._started_at = sources.monotonic()
         self._reports = reports or ReportThreads(guard.queue_full)
         self._archiver, self._jobs = archiver or Archiver(store), jobs or Jobs(store)
-        self._proof = OneAtATime(self._verify, "kibubu-verify")
+        self._verification = OneAtATime(self._verify, "kibubu-verify")
         node_ids = [config.node_id, *(peer.node_id for peer in config.peers)]
-        self._beginning = ClusterBootstrap(node_ids, consensus, lambda: store.applied_position)
+        self._bootstrap = ClusterBootstrap(node_ids, consensus, lambda: store.applied_position)
 
     def close(self) -> None:
         """Stop verification and archiving. Call this before the store is closed."""
-        self._proof.close()
+        self._verification.close()
         self._archiver.close()
 
     @leader_only
-    async def ListJobs(self, request: admin_pb2.ListJobsRequest, context: Any) -> admin_pb2.ListJobsResponse:
-        return admin_pb2.ListJobsResponse(jobs=self._jobs.described())
+    async def ListJobs(self, request: pb.ListJobsRequest, context: Any) -> pb.ListJobsResponse:
+        return pb.ListJobsResponse(jobs=self._jobs.described())
 
-    async def GetStatus(self, request: admin_pb2.GetStatusRequest, context: Any) -> admin_pb2.GetStatusResponse:
+    async def GetStatus(self, request: pb.GetStatusRequest, context: Any) -> pb.GetStatusResponse:
         status = self._consensus.status()
         # Read the position once, so that the reported hash belongs to it.
         position = self._store.applied_position
-        return admin_pb2.GetStatusResponse(
+        return pb.GetStatusResponse(
             node_id=self._config.node_id,
             cluster_id=self._config.cluster_id,
             settings=self._settings,
@@ -113,19 +114,17 @@ class AdminServicer(Servicer, admin_pb2_grpc.AdminServiceServicer):
             storage_free_bytes=self._free_bytes(),
         )
 
-    async def Begin(self, request: admin_pb2.BeginRequest, context: Any) -> admin_pb2.BeginResponse:
+    async def Begin(self, request: pb.BeginRequest, context: Any) -> pb.BeginResponse:
         if not request.ticket:
-            return admin_pb2.BeginResponse(ticket=self._beginning.ticket(request.node_ids))
-        await self._beginning.take_vote(request.ticket)
-        return admin_pb2.BeginResponse()
+            return pb.BeginResponse(ticket=self._bootstrap.ticket(request.node_ids))
+        await self._bootstrap.take_vote(request.ticket)
+        return pb.BeginResponse()
 
-    async def GetStateHash(
-        self, request: admin_pb2.GetStateHashRequest, context: Any
-    ) -> admin_pb2.GetStateHashResponse:
+    async def GetStateHash(self, request: pb.GetStateHashRequest, context: Any) -> pb.GetStateHashResponse:
         position = request.position or self._store.applied_position
         found = self._store.chain_hash_at(position)
         hashed_at, state_hash = await self._reports.run(lambda _: self._store.state_hash_at(position))
-        return admin_pb2.GetStateHashResponse(
+        return pb.GetStateHashResponse(
             position=position,
             chain_hash=found or b"",
             found=found is not None,
@@ -133,21 +132,15 @@ class AdminServicer(Servicer, admin_pb2_grpc.AdminServiceServicer):
             state_hash_position=hashed_at,
         )
 
-    async def Verify(self, request: admin_pb2.VerifyRequest, context: Any) -> admin_pb2.VerifyResponse:
-        report = await self._proof.answer()
-        return admin_pb2.VerifyResponse(
-            ok=report.ok,
-            position=report.position,
-            batches=report.batches,
-            transfers=report.transfers,
-            accounts=report.accounts,
-            problems=report.problems,
-            chain_hash=report.chain_hash,
-            state_hash=report.state_hash,
-        )
+    async def Verify(self, request: pb.VerifyRequest, context: Any) -> pb.VerifyResponse:
+        report = await self._verification.answer()
+        return pb.VerifyResponse(**{name: getattr(report, name) for name in _REPORTED})
 
     def _verify(self, is_unwanted: Callable[[], bool]) -> VerifyReport:
-        """Verify the ledger against its history up to the last applied entry, then verify all stored checksums."""
+        """Verify the ledger against its history up to the last applied entry, then verify all stored checksums.
+
+        Entries that are not checkpointed within `CHECKPOINT_S_MAX` are not verified.
+        """
         applied, end_s = self._store.applied_position, sources.monotonic() + CHECKPOINT_S_MAX
         self._store.write_soon()
         while self._store.durable_position < applied and sources.monotonic() < end_s and not is_unwanted():
@@ -168,9 +161,7 @@ class AdminServicer(Servicer, admin_pb2_grpc.AdminServiceServicer):
             raise NotAppliedError("this node is shutting down, so the verification did not finish; try again")
         return report
 
-    async def ExportLog(
-        self, request: admin_pb2.ExportLogRequest, context: Any
-    ) -> AsyncIterator[admin_pb2.ExportLogResponse]:
+    async def ExportLog(self, request: pb.ExportLogRequest, context: Any) -> AsyncIterator[pb.ExportLogResponse]:
         async with self._guard.call("ExportLog", context):
             first = request.from_position or 1
             last = min(request.to_position or self._store.applied_position, self._store.applied_position)
@@ -184,7 +175,7 @@ class AdminServicer(Servicer, admin_pb2_grpc.AdminServiceServicer):
                 previous = self._store.chain_hash_at(first - 1) if first > 1 else CHAIN_START
                 batches = await self._reports.run(partial(self._export, first, last), goes_on=is_begun)
                 is_begun = True
-                yield admin_pb2.ExportLogResponse(
+                yield pb.ExportLogResponse(
                     previous_chain_hash=previous or b"", entries=[_exported(batch) for batch in batches]
                 )
                 first = self._store.stored_from(batches[-1].position + 1)
@@ -192,14 +183,12 @@ class AdminServicer(Servicer, admin_pb2_grpc.AdminServiceServicer):
     def _export(self, first: int, last: int, is_over: IsOver) -> list[AppliedBatch]:
         return self._store.export(first, last, EXPORT_PAGE_BYTES_MAX, is_over)
 
-    async def GetArchive(self, request: admin_pb2.GetArchiveRequest, context: Any) -> admin_pb2.GetArchiveResponse:
+    async def GetArchive(self, request: pb.GetArchiveRequest, context: Any) -> pb.GetArchiveResponse:
         if request.check:
             await self._archiver.check()
-        return admin_pb2.GetArchiveResponse(archive=self._archiver.state())
+        return pb.GetArchiveResponse(archive=self._archiver.state())
 
-    async def MoveToArchive(
-        self, request: admin_pb2.MoveToArchiveRequest, context: Any
-    ) -> admin_pb2.MoveToArchiveResponse:
+    async def MoveToArchive(self, request: pb.MoveToArchiveRequest, context: Any) -> pb.MoveToArchiveResponse:
         if request.before_time_ns <= 0:
             raise InvalidRequestError("before_time_ns: must be a time after 1970")
         applied = self._store.applied_position
@@ -210,19 +199,17 @@ class AdminServicer(Servicer, admin_pb2_grpc.AdminServiceServicer):
         return await self._archiver.move(Cutoff(request.before_time_ns, request.before_position))
 
     async def TransferLeadership(
-        self, request: admin_pb2.TransferLeadershipRequest, context: Any
-    ) -> admin_pb2.TransferLeadershipResponse:
+        self, request: pb.TransferLeadershipRequest, context: Any
+    ) -> pb.TransferLeadershipResponse:
         target = request.target_node_id
         if target and target not in {peer.node_id for peer in self._config.peers}:
             raise InvalidRequestError(f"target_node_id: {target!r} is not another node of this cluster")
         transferred = await transfer_leadership(self._consensus, target)
-        return admin_pb2.TransferLeadershipResponse(
-            transferred=transferred, leader_id=self._consensus.status().leader_id
-        )
+        return pb.TransferLeadershipResponse(transferred=transferred, leader_id=self._consensus.status().leader_id)
 
 
-def _exported(batch: AppliedBatch) -> admin_pb2.ExportedEntry:
-    return admin_pb2.ExportedEntry(
+def _exported(batch: AppliedBatch) -> pb.ExportedEntry:
+    return pb.ExportedEntry(
         position=batch.position,
         timestamp_ns=batch.timestamp_ns,
         entry=batch.entry,

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from kibubu.business.v1 import keys_pb2, keys_pb2_grpc
+from kibubu.business.v1 import keys_pb2 as pb
+from kibubu.business.v1 import keys_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
@@ -14,7 +15,6 @@ from node.ledger.statuses import CommandStatus
 from node.outputs.callbacks.records import ONE_URL_FOR_BOTH, REGISTRATION, first_salts, has_one_url
 from node.payments.kinds import MERCHANT_KEYS
 from node.service.api_keys import changes
-from node.service.api_keys.changes import claims_for
 from node.service.api_keys.keys import (
     API_KEY,
     BUSINESS_ACCOUNT,
@@ -41,17 +41,15 @@ class CredentialsServicer(Servicer, keys_pb2_grpc.CredentialsServiceServicer):
     def __init__(self, keys: Keys, barrier: ReadBarrier, guard: Guard) -> None:
         self._keys, self._barrier, self._guard = keys, barrier, guard
 
-    async def CheckCredential(
-        self, request: keys_pb2.CheckCredentialRequest, context: Any
-    ) -> keys_pb2.CheckCredentialResponse:
+    async def CheckCredential(self, request: pb.CheckCredentialRequest, context: Any) -> pb.CheckCredentialResponse:
         await self._barrier()
         key = self._keys.check(request.credential)
         if key is None or not request.issue_token:
-            return keys_pb2.CheckCredentialResponse(key=key)
+            return pb.CheckCredentialResponse(key=key)
         if request.credential.token:
-            return keys_pb2.CheckCredentialResponse()
+            return pb.CheckCredentialResponse()
         token = self._keys.new_token(key.key_id, request.credential.secret)
-        return keys_pb2.CheckCredentialResponse(key=key, token=token, token_lifetime_s=TOKEN_LIFETIME_S)
+        return pb.CheckCredentialResponse(key=key, token=token, token_lifetime_s=TOKEN_LIFETIME_S)
 
 
 class KeysServicer(Servicer, keys_pb2_grpc.KeysServiceServicer):
@@ -65,7 +63,7 @@ class KeysServicer(Servicer, keys_pb2_grpc.KeysServiceServicer):
         self._proposals = Proposals(store, admission, time_ns)
 
     @leader_only
-    async def PutKey(self, request: keys_pb2.PutKeyRequest, context: Any) -> keys_pb2.PutKeyResponse:
+    async def PutKey(self, request: pb.PutKeyRequest, context: Any) -> pb.PutKeyResponse:
         await self._barrier()
         key_id, author, proposal_id = request.key.key_id, person_of(context.auth_context()), ""
         own, record = self._own_key(request, context), self._keys.record(key_id)
@@ -77,58 +75,53 @@ class KeysServicer(Servicer, keys_pb2_grpc.KeysServiceServicer):
                     _CHANGED_MEANWHILE if request.key.version else "key_id: a key with this ID already exists"
                 )
             command = API_KEY.put(key_id, after, author=author, replaces_version=version)
-            needs_two = self._approval_rules.of_api_key() or role_of(context.auth_context()) in (
-                OPERATIONS,
-                BUSINESS,
-            )
+            role = role_of(context.auth_context())
+            needs_two = self._approval_rules.of_api_key() or role in (OPERATIONS, BUSINESS)
             is_faster = before is not None and after.requests_per_s_max > before.requests_per_s_max
             widens = changes.widens_key(before, after) or (own is not None and is_faster)
             waits = needs_two and widens
             if not after.withdrawn:
                 salts = [] if before else await first_salts(self._store, self._keys.key_ring, after.business)
-                claims = [*claims_for(self._store, key_id, after, author)]
+                claims = [*changes.claims_for(self._store, key_id, after, author)]
                 # The approval makes a proposal's claims, except during an upgrade: an older leader would not.
                 await self._write(salts if waits and self._store.rules >= SAFEGUARDS else [*salts, *claims])
             proposal_id = await self._write_or_propose(command, waits=waits)
-        return keys_pb2.PutKeyResponse(key=self._described(key_id), proposal_id=proposal_id)
+        return pb.PutKeyResponse(key=self._described(key_id), proposal_id=proposal_id)
 
     def _key_after(
-        self, request: keys_pb2.PutKeyRequest, before: StoredKey | None, author: str, own: keys_pb2.Key | None
+        self, request: pb.PutKeyRequest, before: StoredKey | None, author: str, own: pb.Key | None
     ) -> StoredKey:
-        if own is None:
-            return changes.key_after(self._store, request, before, author)
-        if before is not None:
+        if own is not None and before is not None:
             changes.check_power(own, before)  # This comes first, because other errors would reveal whose key it is.
         after = changes.key_after(self._store, request, before, author)
+        if own is None:
+            return after
         changes.check_power(own, after)
         if before is not None and after.secret_hash == before.secret_hash:
             return after
         makers = (*after.secret_makers, *sorted(self._keys.secret_holders(own.key_id)))
         return replace(after, secret_makers=tuple(dict.fromkeys(makers)))
 
-    async def GetKey(self, request: keys_pb2.GetKeyRequest, context: Any) -> keys_pb2.GetKeyResponse:
+    async def GetKey(self, request: pb.GetKeyRequest, context: Any) -> pb.GetKeyResponse:
         await self._barrier()
-        return keys_pb2.GetKeyResponse(key=self._described(request.key_id))
+        return pb.GetKeyResponse(key=self._described(request.key_id))
 
-    async def ListKeys(self, request: keys_pb2.ListKeysRequest, context: Any) -> keys_pb2.ListKeysResponse:
+    async def ListKeys(self, request: pb.ListKeysRequest, context: Any) -> pb.ListKeysResponse:
         if request.page_token and not KEY_ID_FORM.fullmatch(request.page_token):
             raise InvalidRequestError("page_token: must be the next_page_token of an earlier response")
         await self._barrier()
         page = API_KEY.page(self._store, request.page_token, KEYS_PAGE)
         own = self._own_key(request, context)
-        wanted = (
-            one for one in page
-            if request.business in ("", (key := one.value).business)
-            and (own is None or changes.is_within(key, own))
-        )  # fmt: skip
-        return keys_pb2.ListKeysResponse(
-            keys=map(self._keys.described, wanted), next_page_token=page[-1].key if len(page) == KEYS_PAGE else ""
+        wanted = (one for one in page if request.business in ("", one.value.business))
+        visible = (one for one in wanted if own is None or changes.is_within(one.value, own))
+        return pb.ListKeysResponse(
+            keys=map(self._keys.described, visible), next_page_token=page[-1].key if len(page) == KEYS_PAGE else ""
         )
 
     @leader_only
     async def PutBusinessAccount(
-        self, request: keys_pb2.PutBusinessAccountRequest, context: Any
-    ) -> keys_pb2.PutBusinessAccountResponse:
+        self, request: pb.PutBusinessAccountRequest, context: Any
+    ) -> pb.PutBusinessAccountResponse:
         await self._barrier()
         account = changes.bound_account(self._store, request.account)
         record = BUSINESS_ACCOUNT.newest(self._store, account.account_number)
@@ -141,18 +134,16 @@ class KeysServicer(Servicer, keys_pb2_grpc.KeysServiceServicer):
             command = BUSINESS_ACCOUNT.put(account.account_number, after, author=author, replaces_version=version)
             waits = self._approval_rules.of_api_key() and changes.widens_account(before, after)
             proposal_id = await self._write_or_propose(command, waits=waits)
-        return keys_pb2.PutBusinessAccountResponse(business=after.business, proposal_id=proposal_id)
+        return pb.PutBusinessAccountResponse(business=after.business, proposal_id=proposal_id)
 
     async def GetBusinessAccount(
-        self, request: keys_pb2.GetBusinessAccountRequest, context: Any
-    ) -> keys_pb2.GetBusinessAccountResponse:
+        self, request: pb.GetBusinessAccountRequest, context: Any
+    ) -> pb.GetBusinessAccountResponse:
         await self._barrier()
-        return keys_pb2.GetBusinessAccountResponse(business=self._keys.business_of(request.account_number))
+        return pb.GetBusinessAccountResponse(business=self._keys.business_of(request.account_number))
 
     @leader_only
-    async def SetValidation(
-        self, request: keys_pb2.SetValidationRequest, context: Any
-    ) -> keys_pb2.SetValidationResponse:
+    async def SetValidation(self, request: pb.SetValidationRequest, context: Any) -> pb.SetValidationResponse:
         await self._barrier()
         account = changes.bound_account(self._store, request.account)
         number = account.account_number
@@ -165,9 +156,9 @@ class KeysServicer(Servicer, keys_pb2_grpc.KeysServiceServicer):
         if before.has_validation != request.is_on:
             after, author = replace(before, has_validation=request.is_on), person_of(context.auth_context())
             await self._write([BUSINESS_ACCOUNT.put(number, after, author=author, replaces_version=record.version)])
-        return keys_pb2.SetValidationResponse(business=before.business)
+        return pb.SetValidationResponse(business=before.business)
 
-    def _own_key(self, request: keys_pb2.PutKeyRequest | keys_pb2.ListKeysRequest, context: Any) -> keys_pb2.Key | None:
+    def _own_key(self, request: pb.PutKeyRequest | pb.ListKeysRequest, context: Any) -> pb.Key | None:
         """Return the caller's own API key if the caller is a business user, or None if it is the operator's staff."""
         if role_of(context.auth_context()) != BUSINESS:
             return None
@@ -176,7 +167,7 @@ class KeysServicer(Servicer, keys_pb2_grpc.KeysServiceServicer):
             raise InvalidRequestError("credential: is wrong or expired, or its API key has been revoked")
         return own
 
-    def _described(self, key_id: str) -> keys_pb2.Key | None:
+    def _described(self, key_id: str) -> pb.Key | None:
         record = self._keys.record(key_id)
         return self._keys.described(record) if record is not None else None
 

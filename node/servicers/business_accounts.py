@@ -40,7 +40,7 @@ class AccountsServicer(Servicer, accounts_pb2_grpc.AccountsServiceServicer):
         self._consents, self._outside = consents, outside
         self._view, self._keys, self._barrier, self._guard = states.view, keys, barrier, guard
         self._holders, self._bills = Holders(states), Bills(states.view)
-        self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._list_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def GetAccount(self, request: pb.GetAccountRequest, context: Any) -> pb.GetAccountResponse:
         holders = self._outside if is_outside(request.account) else self._holders
@@ -101,7 +101,7 @@ class AccountsServicer(Servicer, accounts_pb2_grpc.AccountsServiceServicer):
             key = parties.key_of(self._keys, request.credential)
             if not hasattr(request, "window"):
                 return await read(key, request)
-            async with self._turns.setdefault(key.business, asyncio.Lock()):
+            async with self._list_locks.setdefault(key.business, asyncio.Lock()):
                 return _unless_too_large(await read(key, request))
         except RefusedError as error:
             return response(refusal=error.refusal)

@@ -8,7 +8,8 @@ from functools import partial
 from typing import Any
 
 import numpy as np
-from kibubu.config.v1 import config_pb2, config_pb2_grpc
+from kibubu.config.v1 import config_pb2 as pb
+from kibubu.config.v1 import config_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.currencies import CURRENCIES
@@ -33,7 +34,6 @@ from node.service.approvals.maker_checker import Decision, Policy, counted_appro
 from node.service.approvals.maker_checker_rules import MakerCheckerRules
 from node.service.approvals.proposals import BUILT_IN, Proposals
 from node.service.fraud import rules
-from node.service.fraud.rules import NO_LISTS, FraudRules
 from node.service.limits import DOCUMENTS_PAGE_DEFAULT, DOCUMENTS_PAGE_MAX, QUOTED_AMOUNTS_MAX
 from node.service.payments.named_taxes import add_taxes
 from node.service.records.record_type import long_read
@@ -60,7 +60,7 @@ class ConfigServicer(Servicer, config_pb2_grpc.ConfigServiceServicer):
         guard: Guard,
         tariffs: TariffsInForce,
         time_ns: Callable[[], int] = sources.time_ns,
-        fraud_rules: FraudRules = NO_LISTS,
+        fraud_rules: rules.FraudRules = rules.NO_LISTS,
         policies: Sequence[Policy] = (),
     ) -> None:
         """`fraud_rules` come from this node's configuration. `policies` are the approval policies of all products."""
@@ -80,52 +80,40 @@ class ConfigServicer(Servicer, config_pb2_grpc.ConfigServiceServicer):
             raise ValueError("policies: two approval policies have the same name")
 
     @leader_only
-    async def PutDocument(self, request: config_pb2.PutDocumentRequest, context: Any) -> config_pb2.PutDocumentResponse:
+    async def PutDocument(self, request: pb.PutDocumentRequest, context: Any) -> pb.PutDocumentResponse:
         staff_rules.check_document(role := role_of(context.auth_context()), request.kind)
         put = _checked(request, self._store.tiers, person_of(context.auth_context()) or request.author)
         command, proposal_id = self._as_first_requested(request, put), ""
         is_new, version = self._store.remembered(request.request_id) is None, self._version(put)
         differs = put.HasField("replaces_version") and put.replaces_version != version
         is_staffs_setting = role in STAFF and put.kind != staff_rules.LABEL
+        response = pb.PutDocumentResponse(key=put.key, author=put.author)
         if (is_staffs_setting or self._approval_rules.of_document(put)) and is_new:
             if differs:
                 # Refuse here. Another version may be in flight, after which the ledger would apply this one without
                 # approval.
                 status = CommandStatus.DOCUMENT_VERSION_DIFFERS
-                return config_pb2.PutDocumentResponse(
-                    status=status,
-                    status_name=status.name.lower(),
-                    version=version,
-                    key=put.key,
-                    author=put.author,
-                )
+                response.status, response.status_name, response.version = status, status.name.lower(), version
+                return response
             proposal_id, command = self._proposals.proposing(put.author, [command])
         if is_new and not differs:  # Otherwise the ledger changes nothing.
             # An approver sees both versions, so approval confirms any unusual change.
             self._check_changes(put, accept_unusual=request.accept_unusual or bool(proposal_id))
         (outcome,) = (await self._admission.submit(commands=[command])).commands
-        response = config_pb2.PutDocumentResponse(
-            status=outcome.status,
-            status_name=CommandStatus(outcome.status).name.lower(),
-            version=outcome.account_number,
-            position=outcome.position,
-            timestamp_ns=outcome.timestamp_ns,
-            key=put.key,
-            author=put.author,
-        )
+        response.status, response.status_name = outcome.status, CommandStatus(outcome.status).name.lower()
+        response.version = outcome.account_number
+        response.position, response.timestamp_ns = outcome.position, outcome.timestamp_ns
         response.in_force_from, response.superseded_by = self._changes.begins(put)
         if proposal_id:
             response.version = self._proposals.fill_result(proposal_id, response)
         return response
 
-    async def PreviewDocument(
-        self, request: config_pb2.PreviewDocumentRequest, context: Any
-    ) -> config_pb2.PreviewDocumentResponse:
+    async def PreviewDocument(self, request: pb.PreviewDocumentRequest, context: Any) -> pb.PreviewDocumentResponse:
         staff_rules.check_document(role_of(context.auth_context()), request.kind)
         await self._barrier()
         put = _checked_document(request, self._store.tiers)
         changes, (in_force_from, superseded_by) = self._changes_of(put), self._changes.begins(put)
-        return config_pb2.PreviewDocumentResponse(
+        return pb.PreviewDocumentResponse(
             key=put.key,
             version=self._version(put),
             changes=changes.lines,
@@ -155,9 +143,7 @@ class ConfigServicer(Servicer, config_pb2_grpc.ConfigServiceServicer):
                 "retry with accept_unusual (kibubu: --accept-unusual)"
             )
 
-    def _as_first_requested(
-        self, request: config_pb2.PutDocumentRequest, put: raft_pb2.PutDocument
-    ) -> raft_pb2.Command:
+    def _as_first_requested(self, request: pb.PutDocumentRequest, put: raft_pb2.PutDocument) -> raft_pb2.Command:
         """Return the command for a request, in the form in which it was first logged if this is a retry.
 
         Release 0.1.0 stored the author that the request named, and a retry of such a request must still match.
@@ -170,103 +156,86 @@ class ConfigServicer(Servicer, config_pb2_grpc.ConfigServiceServicer):
             return named if first.content_hash == content_of(named.SerializeToString()) else command
         return command
 
-    async def ListProposals(
-        self, request: config_pb2.ListProposalsRequest, context: Any
-    ) -> config_pb2.ListProposalsResponse:
+    async def ListProposals(self, request: pb.ListProposalsRequest, context: Any) -> pb.ListProposalsResponse:
         await self._barrier()
         return await asyncio.to_thread(self._proposals.listed, request)
 
-    async def GetProposal(self, request: config_pb2.GetProposalRequest, context: Any) -> config_pb2.GetProposalResponse:
+    async def GetProposal(self, request: pb.GetProposalRequest, context: Any) -> pb.GetProposalResponse:
         await self._barrier()
         stored = self._proposals.find(request.proposal_id)
         if stored is None:
-            return config_pb2.GetProposalResponse()
-        return config_pb2.GetProposalResponse(found=True, proposal=self._proposals.described(stored))
+            return pb.GetProposalResponse()
+        return pb.GetProposalResponse(found=True, proposal=self._proposals.described(stored))
 
     @leader_only
-    async def DecideProposal(
-        self, request: config_pb2.DecideProposalRequest, context: Any
-    ) -> config_pb2.DecideProposalResponse:
+    async def DecideProposal(self, request: pb.DecideProposalRequest, context: Any) -> pb.DecideProposalResponse:
         await self._barrier()
         stored = self._proposals.find(request.proposal_id)
         if stored is None:
             raise InvalidRequestError("proposal_id: there is no such proposal")
         decision = Decision.of(context.auth_context(), approve=request.approve, digest=request.digest)
         decided = await self._proposals.decide(stored, decision, self._check_approval)
-        return config_pb2.DecideProposalResponse(proposal=decided)
+        return pb.DecideProposalResponse(proposal=decided)
 
-    async def GetFraudLists(
-        self, request: config_pb2.GetFraudListsRequest, context: Any
-    ) -> config_pb2.GetFraudListsResponse:
+    async def GetFraudLists(self, request: pb.GetFraudListsRequest, context: Any) -> pb.GetFraudListsResponse:
         await self._barrier()
         current = (one for one in self._fraud_rules().lists if self._time_ns() < one.until_ns)
-        return config_pb2.GetFraudListsResponse(entries=map(lists.entry_of, current))
+        return pb.GetFraudListsResponse(entries=map(lists.entry_of, current))
 
     @leader_only
-    async def ChangeFraudList(
-        self, request: config_pb2.ChangeFraudListRequest, context: Any
-    ) -> config_pb2.ChangeFraudListResponse:
+    async def ChangeFraudList(self, request: pb.ChangeFraudListRequest, context: Any) -> pb.ChangeFraudListResponse:
         id_from_bytes(request.request_id, "request_id")
         await self._barrier()
         if (first := self._store.remembered(request.request_id)) is not None:
             return _list_changed(first.outcome.status)
         before, now_ns, person = self._fraud_rules(), self._time_ns(), person_of(context.auth_context())
         body = lists.rules_with(self._store, before, request.entry, now_ns)
-        document = config_pb2.PutDocumentRequest(
-            request_id=request.request_id, kind=rules.KIND, key=rules.KEY, body=body
-        )
+        document = pb.PutDocumentRequest(request_id=request.request_id, kind=rules.KIND, key=rules.KEY, body=body)
         put = _checked(document, self._store.tiers, person)
         put.replaces_version = self._version(put)
         command = raft_pb2.Command(request_id=request.request_id, put_document=put)
         is_weaker = lists.weakens(before, rules.rules_of(body), request.entry.msisdn, now_ns)
         if is_weaker or self._approval_rules.of_document(put):
             proposal = await self._proposals.propose(lists.FRAUD_LIST, person, [command])
-            return config_pb2.ChangeFraudListResponse(proposal_id=proposal.request_id)
+            return pb.ChangeFraudListResponse(proposal_id=proposal.request_id)
         return _list_changed((await self._admission.submit(commands=[command])).commands[0].status)
 
     async def _check_approval(self, proposed: raft_pb2.Proposed) -> None:
         """Refuse float or interest that another proposal has paid meanwhile, and what a legal freeze forbids."""
         check_interest_approval(self._store, proposed)
         await self._bank_references.check_approval(proposed.transfers)
-        check_legal_freezes(self._store, proposed.commands, self._admission.commands_on_their_way)
+        unapplied = self._admission.commands_on_their_way
+        check_legal_freezes(self._store, proposed.commands, unapplied)
         # If an earlier command took the new handle, the account would still lose its old one.
         for handle in (one.add_handle.handle for one in proposed.commands if one.HasField("add_handle")):
-            unapplied = self._admission.commands_on_their_way()
-            if any(handle in (one.add_handle.handle, *one.create_account.handles) for one in unapplied):
+            if any(handle in (one.add_handle.handle, *one.create_account.handles) for one in unapplied()):
                 raise NotAppliedError(f"another request is assigning {handle.value}; nothing was applied")
-        check_unapplied_holds(proposed.commands, self._admission.commands_on_their_way)
-        if any(
-            legal_refusals(
-                self._store, np.frombuffer(proposed.transfers, TRANSFER), self._admission.commands_on_their_way
-            )
-        ):
+        check_unapplied_holds(proposed.commands, unapplied)
+        if any(legal_refusals(self._store, np.frombuffer(proposed.transfers, TRANSFER), unapplied)):
             raise InvalidRequestError("proposal_id: cannot be approved while one of its accounts is frozen")
 
-    async def ListApprovals(
-        self, request: config_pb2.ListApprovalsRequest, context: Any
-    ) -> config_pb2.ListApprovalsResponse:
+    async def ListApprovals(self, request: pb.ListApprovalsRequest, context: Any) -> pb.ListApprovalsResponse:
         await self._barrier()
         answer = counted_approvals if request.count_only else pending_approvals
         return await asyncio.to_thread(answer, self._store, self._policies_of(context), self._time_ns())
 
-    async def GetApproval(self, request: config_pb2.GetApprovalRequest, context: Any) -> config_pb2.GetApprovalResponse:
+    async def GetApproval(self, request: pb.GetApprovalRequest, context: Any) -> pb.GetApprovalResponse:
         await self._barrier()
-        return await asyncio.to_thread(
-            find_approval, self._store, self._policies_of(context), request.request_id, self._time_ns()
-        )
+        policies = self._policies_of(context)
+        return await asyncio.to_thread(find_approval, self._store, policies, request.request_id, self._time_ns())
 
     def _policies_of(self, context: Any) -> list[Policy]:
         role = role_of(context.auth_context())
         return [one for one in self._policies if role not in STAFF or role in one.roles]
 
-    async def GetDocument(self, request: config_pb2.GetDocumentRequest, context: Any) -> config_pb2.GetDocumentResponse:
+    async def GetDocument(self, request: pb.GetDocumentRequest, context: Any) -> pb.GetDocumentResponse:
         staff_rules.check_document(role_of(context.auth_context()), request.kind)
         if not request.stale_ok:
             await self._barrier()
         found = self._find(request.kind, request.key, request.version)
         if found is None:
-            return config_pb2.GetDocumentResponse()
-        return config_pb2.GetDocumentResponse(found=True, document=_message(found, with_body=True))
+            return pb.GetDocumentResponse()
+        return pb.GetDocumentResponse(found=True, document=_message(found, with_body=True))
 
     def _find(self, kind: str, key: str, version: int) -> Document | None:
         if not version:
@@ -274,9 +243,7 @@ class ConfigServicer(Servicer, config_pb2_grpc.ConfigServiceServicer):
         versions = self._store.document_versions(kind, key, version + 1, 1)
         return versions[0] if versions and versions[0].version == version else None
 
-    async def ListDocuments(
-        self, request: config_pb2.ListDocumentsRequest, context: Any
-    ) -> config_pb2.ListDocumentsResponse:
+    async def ListDocuments(self, request: pb.ListDocumentsRequest, context: Any) -> pb.ListDocumentsResponse:
         staff_rules.check_document(role_of(context.auth_context()), request.kind)
         size = page_size(request.page_size, DOCUMENTS_PAGE_DEFAULT, DOCUMENTS_PAGE_MAX)
         token = _checked_token(request)
@@ -288,19 +255,19 @@ class ConfigServicer(Servicer, config_pb2_grpc.ConfigServiceServicer):
             read = partial(self._store.documents, request.kind, token, size)
         page = await long_read(self._store, read)
         last = page[-1] if len(page) == size else None
-        return config_pb2.ListDocumentsResponse(
+        return pb.ListDocumentsResponse(
             documents=[_message(document, with_body=False) for document in page],
             next_page_token=(str(last.version) if request.key else last.key) if last is not None else "",
         )
 
-    async def GetTariff(self, request: config_pb2.GetTariffRequest, context: Any) -> config_pb2.GetTariffResponse:
+    async def GetTariff(self, request: pb.GetTariffRequest, context: Any) -> pb.GetTariffResponse:
         await self._barrier()
         tariff = self._tariff(request.currency, request.time_ns)
         if tariff is None:
-            return config_pb2.GetTariffResponse()
+            return pb.GetTariffResponse()
         tables = [_fee_table(tariff, kind) for kind in tariff.tables]
         tables += [_table(table, KIND_NAMES[kind], is_commission=True) for kind, table in tariff.commissions.items()]
-        return config_pb2.GetTariffResponse(
+        return pb.GetTariffResponse(
             found=True,
             name=tariff.name,
             tariff_version=tariff.version,
@@ -310,7 +277,7 @@ class ConfigServicer(Servicer, config_pb2_grpc.ConfigServiceServicer):
             taxes=[_tax(tax, tariff.currency) for tax in tariff.taxes],
         )
 
-    async def QuoteTariff(self, request: config_pb2.QuoteTariffRequest, context: Any) -> config_pb2.QuoteTariffResponse:
+    async def QuoteTariff(self, request: pb.QuoteTariffRequest, context: Any) -> pb.QuoteTariffResponse:
         kind = next((kind for kind, name in KIND_NAMES.items() if name == request.kind), None)
         if kind is None:
             known = ", ".join(KIND_NAMES.values())
@@ -323,21 +290,12 @@ class ConfigServicer(Servicer, config_pb2_grpc.ConfigServiceServicer):
             tariff.fee(kind, one) if tariff else None for one in (request.amount_minor, *request.amounts_minor)
         )
         fees_minor = [one.fee_minor if one else -1 for one in others]
-        if tariff is None or fee is None:
-            return config_pb2.QuoteTariffResponse(
-                tariff_version=tariff.version if tariff else 0, payer_fees_minor=fees_minor
-            )
-        response = config_pb2.QuoteTariffResponse(
-            found=True,
-            tariff_version=tariff.version,
-            payer_fee_minor=fee.fee_minor,
-            payer_excise_minor=fee.excise_minor,
-            payee_fee_minor=fee.payee_fee_minor,
-            payee_excise_minor=fee.payee_excise_minor,
-            commission_minor=fee.commission_minor,
-            payer_fees_minor=fees_minor,
-        )
-        add_taxes(response, fee)
+        response = pb.QuoteTariffResponse(tariff_version=tariff.version if tariff else 0, payer_fees_minor=fees_minor)
+        if fee is not None:
+            response.found, response.commission_minor = True, fee.commission_minor
+            response.payer_fee_minor, response.payer_excise_minor = fee.fee_minor, fee.excise_minor
+            response.payee_fee_minor, response.payee_excise_minor = fee.payee_fee_minor, fee.payee_excise_minor
+            add_taxes(response, fee)
         return response
 
     def _tariff(self, currency: str, time_ns: int) -> Tariff | None:
@@ -348,20 +306,20 @@ class ConfigServicer(Servicer, config_pb2_grpc.ConfigServiceServicer):
         return self._tariffs.in_force(CURRENCIES[currency].number, time_ns or self._time_ns())
 
 
-def _list_changed(status: int) -> config_pb2.ChangeFraudListResponse:
+def _list_changed(status: int) -> pb.ChangeFraudListResponse:
     if status not in (CommandStatus.OK, CommandStatus.EXISTS):
         raise InvalidRequestError("entry: somebody else changed the fraud rules at the same time; retry with a new ID")
-    return config_pb2.ChangeFraudListResponse()
+    return pb.ChangeFraudListResponse()
 
 
-def _table(table: Table, kind: str = "", *, is_commission: bool = False) -> config_pb2.TariffTable:
-    shown = config_pb2.TariffTable(
+def _table(table: Table, kind: str = "", *, is_commission: bool = False) -> pb.TariffTable:
+    shown = pb.TariffTable(
         kind=kind, is_commission=is_commission, minimum_minor=table.minimum_minor, stop_s=table.stop_s,
         rounding=table.prices[0].rounding.name.lower(), round_to_minor=table.prices[0].round_to_minor,
         customer_percent=table.customer_percent,
     )  # fmt: skip
     for upto_minor, fee_minor, one in zip(table.uppers_minor, table.fees_minor, table.prices, strict=True):
-        price = config_pb2.TariffPrice(
+        price = pb.TariffPrice(
             fixed_minor=one.fixed_minor, rate_ppm=one.rate_ppm, minimum_minor=one.minimum_minor,
             cap_minor=one.cap_minor if one.cap_minor < NO_LIMIT else None,
         )  # fmt: skip
@@ -369,7 +327,7 @@ def _table(table: Table, kind: str = "", *, is_commission: bool = False) -> conf
     return shown
 
 
-def _fee_table(tariff: Tariff, kind: PaymentKind) -> config_pb2.TariffTable:
+def _fee_table(tariff: Tariff, kind: PaymentKind) -> pb.TariffTable:
     """An older client reads only each band's fees, so these are the most that a party can be charged."""
     shown = _table(tariff.tables[kind], KIND_NAMES[kind])
     for band, above_minor in zip(shown.bands, tariff.tables[kind].borders_minor, strict=False):
@@ -377,14 +335,14 @@ def _fee_table(tariff: Tariff, kind: PaymentKind) -> config_pb2.TariffTable:
     return shown
 
 
-def _tax(tax: Tax, currency: str) -> config_pb2.TariffTax:
-    return config_pb2.TariffTax(
+def _tax(tax: Tax, currency: str) -> pb.TariffTax:
+    return pb.TariffTax(
         name=tax.name, account=f"{currency}/{tax.account}", is_on_amount=tax.is_on_amount, is_included=tax.is_included,
         kinds=[KIND_NAMES[kind] for kind in tax.kinds], table=_table(tax.table),
     )  # fmt: skip
 
 
-def _checked(request: config_pb2.PutDocumentRequest, tiers: Tiers, author: str) -> raft_pb2.PutDocument:
+def _checked(request: pb.PutDocumentRequest, tiers: Tiers, author: str) -> raft_pb2.PutDocument:
     """Validate a document by the rules of its kind, and return its command. Raise InvalidRequestError if invalid.
 
     `author` is the name in the caller's certificate.
@@ -401,9 +359,7 @@ def _checked(request: config_pb2.PutDocumentRequest, tiers: Tiers, author: str) 
     return put
 
 
-def _checked_document(
-    request: config_pb2.PutDocumentRequest | config_pb2.PreviewDocumentRequest, tiers: Tiers
-) -> raft_pb2.PutDocument:
+def _checked_document(request: pb.PutDocumentRequest | pb.PreviewDocumentRequest, tiers: Tiers) -> raft_pb2.PutDocument:
     if len(request.body) > BODY_BYTES_MAX:
         raise InvalidRequestError(f"body: must be at most {BODY_BYTES_MAX} bytes, not {len(request.body)}")
     rule = KINDS.get(request.kind)
@@ -420,7 +376,7 @@ def _checked_document(
     return raft_pb2.PutDocument(kind=request.kind, key=key, body=request.body)
 
 
-def _checked_token(request: config_pb2.ListDocumentsRequest) -> str:
+def _checked_token(request: pb.ListDocumentsRequest) -> str:
     token = request.page_token
     is_version = token.isascii() and token.isdecimal() and 0 < len(token) <= 10
     if token and not (is_version if request.key else KEY_FORM.fullmatch(token)):
@@ -428,8 +384,8 @@ def _checked_token(request: config_pb2.ListDocumentsRequest) -> str:
     return token
 
 
-def _message(document: Document, *, with_body: bool) -> config_pb2.Document:
-    return config_pb2.Document(
+def _message(document: Document, *, with_body: bool) -> pb.Document:
+    return pb.Document(
         kind=document.kind,
         key=document.key,
         version=document.version,

@@ -8,7 +8,8 @@ from functools import partial
 from typing import Any, TypeVar
 
 import numpy as np
-from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+from kibubu.ledger.v1 import ledger_pb2 as pb
+from kibubu.ledger.v1 import ledger_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client.currencies import BY_NUMBER, CURRENCIES
@@ -22,7 +23,6 @@ from node.ledger.usage import SIM_SHIFT
 from node.service import sources
 from node.service.accounts import freezes
 from node.service.accounts.customer_settings import default_tier
-from node.service.accounts.freezes import takeovers
 from node.service.accounts.status import block_marks_for, closing_records
 from node.service.accounts.sub_accounts import owner_of
 from node.service.approvals import staff_rules
@@ -65,6 +65,7 @@ from node.service.transfers.pipeline import TransferPipeline
 from node.storage.books.ledger_store import LedgerStore, UnknownReferenceError
 
 _Page = TypeVar("_Page")
+_BAD_TOKEN = "page_token: must be the next_page_token of an earlier response"
 
 
 class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
@@ -94,8 +95,8 @@ class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
 
     @leader_only
     async def CreateTransfersPacked(
-        self, request: ledger_pb2.CreateTransfersPackedRequest, context: Any
-    ) -> ledger_pb2.CreateTransfersPackedResponse:
+        self, request: pb.CreateTransfersPackedRequest, context: Any
+    ) -> pb.CreateTransfersPackedResponse:
         packed = request.transfers
         if len(packed) % TRANSFER.itemsize:
             raise InvalidRequestError(
@@ -103,19 +104,17 @@ class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
             )
         check_count("transfers", len(packed) // TRANSFER.itemsize, TRANSFERS_IN_CALL_MAX)
         if not packed:
-            return ledger_pb2.CreateTransfersPackedResponse()
+            return pb.CreateTransfersPackedResponse()
         replies, proposal_id = await self._create(packed, context)
-        return ledger_pb2.CreateTransfersPackedResponse(replies=replies.tobytes(), proposal_id=proposal_id)
+        return pb.CreateTransfersPackedResponse(replies=replies.tobytes(), proposal_id=proposal_id)
 
     @leader_only
-    async def CreateTransfers(
-        self, request: ledger_pb2.CreateTransfersRequest, context: Any
-    ) -> ledger_pb2.CreateTransfersResponse:
+    async def CreateTransfers(self, request: pb.CreateTransfersRequest, context: Any) -> pb.CreateTransfersResponse:
         check_count("transfers", len(request.transfers), TRANSFERS_IN_CALL_MAX)
         if not request.transfers:
-            return ledger_pb2.CreateTransfersResponse()
+            return pb.CreateTransfersResponse()
         replies, proposal_id = await self._create(pack_transfers(request.transfers), context)
-        response = ledger_pb2.CreateTransfersResponse(results=result_messages(replies), proposal_id=proposal_id)
+        response = pb.CreateTransfersResponse(results=result_messages(replies), proposal_id=proposal_id)
         if MANUAL_CODE in (codes := [transfer.code for transfer in request.transfers]):
             receipts = ManualReceipts(self._store)
             for code, result in zip(codes, response.results, strict=True):
@@ -143,13 +142,11 @@ class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
         return replies, proposal_id
 
     @leader_only
-    async def CreateAccounts(
-        self, request: ledger_pb2.CreateAccountsRequest, context: Any
-    ) -> ledger_pb2.CreateAccountsResponse:
+    async def CreateAccounts(self, request: pb.CreateAccountsRequest, context: Any) -> pb.CreateAccountsResponse:
         check_count("accounts", len(request.accounts), COMMANDS_IN_CALL_MAX)
         commands = [creating(account, f"accounts[{i}]") for i, account in enumerate(request.accounts)]
         if not commands:
-            return ledger_pb2.CreateAccountsResponse()
+            return pb.CreateAccountsResponse()
         if role_of(context.auth_context()) in STAFF:
             return await self._propose_accounts(request, commands, person_of(context.auth_context()))
         for i, account in enumerate(request.accounts):
@@ -161,35 +158,22 @@ class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
                     "one, then change its flags or limit"
                 )
         applied = await self._admission.submit(commands=commands)
-        await self._set_pins(
-            (account.request_id, outcome.account_number, account.pin)
-            for account, outcome in zip(request.accounts, applied.commands, strict=True)
-            if account.pin
-            and (
-                outcome.status == CommandStatus.OK
-                or (
-                    outcome.status == CommandStatus.EXISTS
-                    and not self._approval_rules.of_later_pin(outcome.account_number)
-                )
-            )
-        )
-        return ledger_pb2.CreateAccountsResponse(results=_command_results(applied))
+        await self._set_pins(request.accounts, applied)
+        return pb.CreateAccountsResponse(results=_command_results(applied))
 
     async def _propose_accounts(
-        self, request: ledger_pb2.CreateAccountsRequest, commands: list[raft_pb2.Command], maker: str
-    ) -> ledger_pb2.CreateAccountsResponse:
+        self, request: pb.CreateAccountsRequest, commands: list[raft_pb2.Command], maker: str
+    ) -> pb.CreateAccountsResponse:
         for account in request.accounts:
             staff_rules.check_new_account(self._store, account)
         proposed = [self._proposals.proposing(maker, [command]) for command in commands]
         results = _command_results(await self._admission.submit(commands=[command for _, command in proposed]))
         for (proposal_id, _), result in zip(proposed, results, strict=True):
             result.account_number = self._proposals.fill_result(proposal_id, result)
-        return ledger_pb2.CreateAccountsResponse(results=results)
+        return pb.CreateAccountsResponse(results=results)
 
     @leader_only
-    async def UpdateAccounts(
-        self, request: ledger_pb2.UpdateAccountsRequest, context: Any
-    ) -> ledger_pb2.UpdateAccountsResponse:
+    async def UpdateAccounts(self, request: pb.UpdateAccountsRequest, context: Any) -> pb.UpdateAccountsResponse:
         check_count("updates", len(request.updates), COMMANDS_IN_CALL_MAX)
         if not any(map(freezes.depends_on_freeze, request.updates)):
             return await self._update(request, context)
@@ -197,14 +181,12 @@ class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
             await self._barrier()
             return await self._update(request, context)
 
-    async def _update(
-        self, request: ledger_pb2.UpdateAccountsRequest, context: Any
-    ) -> ledger_pb2.UpdateAccountsResponse:
+    async def _update(self, request: pb.UpdateAccountsRequest, context: Any) -> pb.UpdateAccountsResponse:
         commands = [self._command(update, i) for i, update in enumerate(request.updates)]
         if not commands:
-            return ledger_pb2.UpdateAccountsResponse()
+            return pb.UpdateAccountsResponse()
         proposals: dict[int, str] = {}
-        new: list[ledger_pb2.AccountUpdate] = []  # These apply at once. Proposals record their maker themselves.
+        new: list[pb.AccountUpdate] = []  # These apply at once. Proposals record their maker themselves.
         role, person = role_of(context.auth_context()), person_of(context.auth_context())
         for i, update in enumerate(request.updates):
             needs_two = self._approval_rules.of_update(update)
@@ -224,7 +206,7 @@ class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
                 new += [update, *others]
         # A proposal is checked when it is approved.
         freezes.check_legal_freezes(self._store, commands, self._admission.commands_on_their_way)
-        beside = [*block_marks_for(self._store, commands), *takeovers(self._store, commands)]
+        beside = [*block_marks_for(self._store, commands), *freezes.takeovers(self._store, commands)]
         beside += closing_records(self._store, commands)
         freeze = freezes.Freeze(role, actor.reason if (actor := current_actor()) is not None else "")
         beside += freezes.freeze_records(self._store, new, person, freeze)
@@ -237,17 +219,23 @@ class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
         for i, proposal_id in proposals.items():
             results[i].account_number = request.updates[i].account_number
             self._proposals.fill_result(proposal_id, results[i])
-        return ledger_pb2.UpdateAccountsResponse(results=results)
+        return pb.UpdateAccountsResponse(results=results)
 
-    def _command(self, update: ledger_pb2.AccountUpdate, at: int) -> raft_pb2.Command:
+    def _command(self, update: pb.AccountUpdate, at: int) -> raft_pb2.Command:
         store, number = self._store, update.account_number
         command = self._key_ring.command(partial(changing, update, f"updates[{at}]"))
         flags = int(store.columns[number, Column.FLAGS]) if 0 < number <= store.accounts_total else 0
         return for_older_nodes(command, store.rules, flags)
 
-    async def _set_pins(self, wanted: Any) -> None:
+    async def _set_pins(self, accounts: Sequence[pb.NewAccount], applied: Applied) -> None:
         """Set the PINs of new accounts in a second log entry, because a PIN verifier depends on the account number."""
-        commands = [self._key_ring.command(partial(pin_setting, *one)) for one in wanted]
+        commands = []
+        for account, outcome in zip(accounts, applied.commands, strict=True):
+            number, is_retry = outcome.account_number, outcome.status == CommandStatus.EXISTS
+            if not account.pin or (is_retry and self._approval_rules.of_later_pin(number)):
+                continue
+            if is_retry or outcome.status == CommandStatus.OK:
+                commands.append(self._key_ring.command(partial(pin_setting, account.request_id, number, account.pin)))
         if commands:
             try:
                 await self._admission.submit(commands=commands)
@@ -256,39 +244,25 @@ class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
                     "the accounts exist, but their PINs may not have been set; retry with the same IDs"
                 ) from error
 
-    async def LookupAccounts(
-        self, request: ledger_pb2.LookupAccountsRequest, context: Any
-    ) -> ledger_pb2.LookupAccountsResponse:
+    async def LookupAccounts(self, request: pb.LookupAccountsRequest, context: Any) -> pb.LookupAccountsResponse:
         check_count("handles", len(request.handles) + len(request.account_numbers), LOOKUPS_IN_CALL_MAX)
         position = await self._read_position(request.stale_ok)
         numbers = list(request.account_numbers)
         numbers += [self._by_handle(handle, f"handles[{i}]") for i, handle in enumerate(request.handles)]
         rows = self._store.applied_rows(numbers)
-        return ledger_pb2.LookupAccountsResponse(
-            accounts=[self._account(number, rows.get(number)) for number in numbers],
-            as_of_position=position,
-            as_of_timestamp_ns=self._store.last_timestamp_ns,
-            term=self._barrier.term,
-        )
+        accounts = [self._account(number, rows.get(number)) for number in numbers]
+        return pb.LookupAccountsResponse(accounts=accounts, **self._as_of(position))
 
-    async def LookupTransfers(
-        self, request: ledger_pb2.LookupTransfersRequest, context: Any
-    ) -> ledger_pb2.LookupTransfersResponse:
+    async def LookupTransfers(self, request: pb.LookupTransfersRequest, context: Any) -> pb.LookupTransfersResponse:
         check_count("ids", len(request.ids), LOOKUPS_IN_CALL_MAX)
         ids = [id_from_bytes(raw, f"ids[{i}]") for i, raw in enumerate(request.ids)]
         position = await self._read_position(request.stale_ok)
         found = (stored_message(self._store.lookup_transfer(number)) for number in ids)
         may_be_slow = self._store.database.archived_position and len(ids) > ARCHIVED_ENTRIES_MAX
-        return ledger_pb2.LookupTransfersResponse(
-            transfers=await asyncio.to_thread(lambda: list(found)) if may_be_slow else list(found),
-            as_of_position=position,
-            as_of_timestamp_ns=self._store.last_timestamp_ns,
-            term=self._barrier.term,
-        )
+        transfers = await asyncio.to_thread(lambda: list(found)) if may_be_slow else list(found)
+        return pb.LookupTransfersResponse(transfers=transfers, **self._as_of(position))
 
-    async def GetStatement(
-        self, request: ledger_pb2.GetStatementRequest, context: Any
-    ) -> ledger_pb2.GetStatementResponse:
+    async def GetStatement(self, request: pb.GetStatementRequest, context: Any) -> pb.GetStatementResponse:
         size = page_size(request.page_size, STATEMENT_PAGE_DEFAULT, STATEMENT_PAGE_MAX)
         _check_span(request.from_time_ns, request.to_time_ns)
         before = _page_reference(request.page_token)
@@ -296,20 +270,18 @@ class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
         is_past = self._is_past(to_ns, request.account_number, before)
         position = await self._read_position(request.stale_ok or is_past)
         number = self._existing(request.account_number)
-        page = await self._walk(lambda is_over: statement_page(store, number, before, size, from_ns, to_ns, is_over))
-        return ledger_pb2.GetStatementResponse(
+        page = await self._scan(lambda is_over: statement_page(store, number, before, size, from_ns, to_ns, is_over))
+        return pb.GetStatementResponse(
             transfers=[stored_message(stored) for stored in page.transfers],
             next_page_token=str(page.next_reference or ""),
-            as_of_position=position,
-            as_of_timestamp_ns=self._store.last_timestamp_ns,
-            term=self._barrier.term,
             receipts=page.receipts,
             payment_kinds=page.payment_kinds,
+            **self._as_of(position),
         )
 
     async def GetCustomerStatement(
-        self, request: ledger_pb2.GetCustomerStatementRequest, context: Any
-    ) -> ledger_pb2.GetCustomerStatementResponse:
+        self, request: pb.GetCustomerStatementRequest, context: Any
+    ) -> pb.GetCustomerStatementResponse:
         size = page_size(request.page_size, STATEMENT_PAGE_DEFAULT, STATEMENT_PAGE_MAX)
         _check_span(request.from_time_ns, request.to_time_ns)
         before = _page_reference(request.page_token)
@@ -317,26 +289,20 @@ class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
             await self._barrier()
         self._existing(request.account_number)
         style = self._statement_style()
-        return await self._walk(lambda is_over: customer_page(self._store, style, request, before, size, is_over))
+        return await self._scan(lambda is_over: customer_page(self._store, style, request, before, size, is_over))
 
-    async def GetBalanceAt(
-        self, request: ledger_pb2.GetBalanceAtRequest, context: Any
-    ) -> ledger_pb2.GetBalanceAtResponse:
+    async def GetBalanceAt(self, request: pb.GetBalanceAtRequest, context: Any) -> pb.GetBalanceAtResponse:
         before = _page_reference(request.page_token)
         if request.time_ns <= 0:
             raise InvalidRequestError("time_ns: must be a time after 1970")
         if not self._is_past(request.time_ns, request.account_number, before):
             await self._barrier()
         number = self._existing(request.account_number)
-        return await self._walk(lambda is_over: balance_at(self._store, number, before, request.time_ns, is_over))
+        return await self._scan(lambda is_over: balance_at(self._store, number, before, request.time_ns, is_over))
 
-    async def GetTrialBalance(
-        self, request: ledger_pb2.GetTrialBalanceRequest, context: Any
-    ) -> ledger_pb2.GetTrialBalanceResponse:
+    async def GetTrialBalance(self, request: pb.GetTrialBalanceRequest, context: Any) -> pb.GetTrialBalanceResponse:
         _check_span(request.from_time_ns, request.to_time_ns)
-        store, from_ns, to_ns, ledgers = (
-            self._store, request.from_time_ns, request.to_time_ns, list(request.ledgers)
-        )  # fmt: skip
+        store, from_ns, to_ns, ledgers = self._store, request.from_time_ns, request.to_time_ns, list(request.ledgers)
         if not self._is_past(to_ns):
             await self._barrier()
         if not request.page_token:
@@ -346,17 +312,15 @@ class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
         if last > store.applied_position:
             await self._barrier()  # On a follower, this redirects the caller to the leader.
         if parts is None or last > store.applied_position:
-            raise InvalidRequestError("page_token: must be the next_page_token of an earlier response")
+            raise InvalidRequestError(_BAD_TOKEN)
         return await self._reports.run(lambda is_over: next_page(store, parts, ledgers, is_over), goes_on=True)
 
-    async def _walk(self, work: Callable[[IsOver], _Page]) -> _Page:
+    async def _scan(self, work: Callable[[IsOver], _Page]) -> _Page:
         """Run a scan of an account's history in a report thread. Raise InvalidRequestError for a bad page token."""
         try:
             return await self._reports.run(work)
         except UnknownReferenceError as error:
-            raise InvalidRequestError(
-                "page_token: must be the next_page_token of an earlier response for this account"
-            ) from error
+            raise InvalidRequestError(f"{_BAD_TOKEN} for this account") from error
 
     def _is_past(self, time_ns: int, account_number: int = 0, reference: int = 0) -> bool:
         """Return whether this node has applied everything before that time, so that even a follower may respond."""
@@ -372,7 +336,12 @@ class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
     async def _read_position(self, stale_ok: bool) -> int:
         return self._store.applied_position if stale_ok else await self._barrier()
 
-    def _by_handle(self, handle: ledger_pb2.Handle, field: str) -> int:
+    def _as_of(self, position: int) -> dict[str, Any]:
+        """Return the fields of a response that say how recent its read was."""
+        timestamp_ns = self._store.last_timestamp_ns
+        return {"as_of_position": position, "as_of_timestamp_ns": timestamp_ns, "term": self._barrier.term}
+
+    def _by_handle(self, handle: pb.Handle, field: str) -> int:
         if handle.key not in HANDLE_KEYS:
             raise InvalidRequestError(f"{field}.key: must be one of {', '.join(HANDLE_KEYS)}, not {handle.key[:20]!r}")
         ledger = handle.ledger or CURRENCIES[current_operator().currency].number
@@ -382,12 +351,12 @@ class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
         msisdn = normalised(handle.value, BY_NUMBER[ledger].letters)
         return self._store.account_by_handle(ledger, handle.key, msisdn) if msisdn else 0
 
-    def _account(self, number: int, row: Int64s | None) -> ledger_pb2.Account:
+    def _account(self, number: int, row: Int64s | None) -> pb.Account:
         if row is None:
-            return ledger_pb2.Account()
+            return pb.Account()
         profile = self._store.profile(number)
         balance = int(row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED])
-        return ledger_pb2.Account(
+        return pb.Account(
             account_number=number,
             ledger=int(row[Column.LEDGER]),
             kind=int(row[Column.KIND]),
@@ -401,7 +370,7 @@ class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
             credits_pending_minor=int(row[Column.CREDITS_PENDING]),
             create_time_ns=int(row[Column.CREATED_NS]),
             name=profile.name if profile else "",
-            handles=[ledger_pb2.Handle(key=key, value=value) for key, value in profile.handles] if profile else [],
+            handles=[pb.Handle(key=key, value=value) for key, value in profile.handles] if profile else [],
             pin_is_set=bool(np.any(row[Column.PIN_VERIFIER_0 : Column.PIN_VERIFIER_1 + 1])),
             last_position=int(row[Column.LAST_REFERENCE]) >> OFFSET_BITS,
             sim_swap_time_ns=(int(row[Column.TIER]) >> SIM_SHIFT) * 1_000_000_000,
@@ -411,9 +380,9 @@ class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
         )
 
 
-def _command_results(applied: Applied) -> Sequence[ledger_pb2.CommandResult]:
+def _command_results(applied: Applied) -> Sequence[pb.CommandResult]:
     return [
-        ledger_pb2.CommandResult(
+        pb.CommandResult(
             status=int(outcome.status),
             status_name=CommandStatus(outcome.status).name.lower(),
             account_number=outcome.account_number,
@@ -432,8 +401,6 @@ def _check_span(from_ns: int, to_ns: int) -> None:
 
 
 def _page_reference(token: str) -> int:
-    if not token:
-        return 0
-    if not (token.isascii() and token.isdecimal() and len(token) <= 20):
-        raise InvalidRequestError("page_token: must be the next_page_token of an earlier response")
-    return int(token)
+    if token and not (token.isascii() and token.isdecimal() and len(token) <= 20):
+        raise InvalidRequestError(_BAD_TOKEN)
+    return int(token or 0)

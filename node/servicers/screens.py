@@ -19,12 +19,12 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.screens.v1 import screens_pb2, screens_pb2_grpc
 
 from node.consensus.contract import Consensus
-from node.ledger import layout, usage
+from node.ledger import layout
 from node.ledger.columns import Column
 from node.ledger.history import Int64s
 from node.ledger.records import split_id
 from node.ledger.statuses import PaymentKind
-from node.ledger.usage import LAST_OUT
+from node.ledger.usage import LAST_OUT, TIER
 from node.payments import fast_path as c
 from node.payments.plan import derived_id
 from node.products.customers.records import CustomerStates, profile_of
@@ -55,6 +55,8 @@ from node.storage.books.payments_made import PaymentMade
 _SEND = int(PaymentKind.SEND_MONEY)
 _LAST_REFERENCE, _LEDGER = int(Column.LAST_REFERENCE), int(Column.LEDGER)
 _UNDONE = (layout.VOIDED, layout.EXPIRED)
+_ENOUGH_MINOR = 1 << 62
+_FROM_ANY_NODE = EVERYDAY | {payments_pb2.PAYMENT_KIND_CASH_IN, payments_pb2.PAYMENT_KIND_MERCHANT_PAYOUT}
 
 
 class Dials:
@@ -77,27 +79,27 @@ class Dials:
         states.rows_at_hand = dict(zip(accounts, rows, strict=True))
         heads = [row[_LAST_REFERENCE] if row[LAST_OUT] else 0 for row in rows]
         sends = list(map(_last_sends, store.payments_made(accounts, heads, DIAL_WALK_MAX)))
-        asked_back = self._asked_back([one.payment_id for some in sends for one in some or ()])
+        reversed_ids = self._reversed([one.payment_id for some in sends for one in some or ()])
         for phone, some, row in zip(found, sends, rows, strict=True):
             dial = response.dials.add(profile=profile_of(states, phone, as_of_ns))
-            dial.has_payees = some is not None and all(self._add(dial, one, row[_LEDGER], asked_back) for one in some)
+            dial.has_payees = some is not None and all(self._add(dial, one, row[_LEDGER], reversed_ids) for one in some)
             if not dial.has_payees:
                 dial.ClearField("payees")
 
-    def _asked_back(self, payment_ids: Sequence[int]) -> set[int]:
+    def _reversed(self, payment_ids: Sequence[int]) -> set[int]:
         """Return those of the payments that have a reversal or a refund."""
         if not payment_ids:
             return set()
         words = np.array([split_id(derived_id(one, "reversal")) for one in payment_ids], np.uint64).view(np.int64)
         return {payment_ids[at] for at in np.flatnonzero(self._view.store.references(words)).tolist()}
 
-    def _add(self, dial: screens_pb2.Dial, send: PaymentMade, ledger: int, asked_back: set[int]) -> bool:
+    def _add(self, dial: screens_pb2.Dial, send: PaymentMade, ledger: int, reversed_ids: set[int]) -> bool:
         """Add the send's payee to the list.
 
         Return False if the send was undone or the payee's number has changed hands.
         """
         store, parties = self._view.store, self._view.parties
-        if send.payment_id in asked_back or (send.was_reserved and store.pending_end(send.reference) in _UNDONE):
+        if send.payment_id in reversed_ids or (send.was_reserved and store.pending_end(send.reference) in _UNDONE):
             return False
         number = parties.handle_of(send.payee, "msisdn")
         dial.payees.add(
@@ -119,16 +121,13 @@ def _last_sends(history: tuple[list[PaymentMade], int]) -> list[PaymentMade] | N
     return sends[:LAST_PAYEES_MAX] if not unread or len(sends) >= LAST_PAYEES_MAX else None
 
 
-# Produces the quotes that a node may return without a quorum: those that accept the payment without a warning.
-#
-# Everyday payments are priced and validated together by the vectorised fast path. Other kinds go through the stages one
-# by one. Any other quote is left empty, and the edge requests it from the leader.
-
-_ENOUGH_MINOR = 1 << 62
-_FROM_ANY_NODE = EVERYDAY | {payments_pb2.PAYMENT_KIND_CASH_IN, payments_pb2.PAYMENT_KIND_MERCHANT_PAYOUT}
-
-
 class Quotes:
+    """Produces the quotes that a node may return without a quorum: those that accept the payment without a warning.
+
+    Everyday payments are priced and validated together by the vectorised fast path. Other kinds go through the stages
+    one by one. Any other quote is left empty, and the edge requests it from the leader.
+    """
+
     def __init__(self, view: LedgerView) -> None:
         self._view, self._bands = view, FeeBands()
 
@@ -178,8 +177,8 @@ class Quotes:
         accounts = store.columns[rows[:, c.PAYER : c.PAYEE + 1].T.flatten()]
         # No response before the PIN may depend on a balance, so these copies hide the payer's funds and the payee's
         # cap.
-        accounts[:count, Column.CREDITS_POSTED], accounts[count:, usage.TIER] = _ENOUGH_MINOR, 0
-        return tables.validate(rows, tables.words(), accounts)[0].tolist(), accounts[:count, usage.LAST_OUT].tolist()
+        accounts[:count, Column.CREDITS_POSTED], accounts[count:, TIER] = _ENOUGH_MINOR, 0
+        return tables.validate(rows, tables.words(), accounts)[0].tolist(), accounts[:count, LAST_OUT].tolist()
 
     def _staged(self, payment: payments_pb2.Payment, quote: payments_pb2.QuotePaymentResponse) -> None:
         staged = quote_of(self._view, payment)
@@ -226,7 +225,7 @@ class ScreenReadsServicer(screens_pb2_grpc.ScreenReadsServiceServicer):
     ) -> None:  # fmt: skip
         self._view, self._consensus, self._guard, self._edges = view, consensus, guard, edges
         self._monotonic = monotonic
-        self._dials, self._quotes, self._trails = Dials(view), Quotes(view), HistoryCache()
+        self._dials, self._quotes, self._histories = Dials(view), Quotes(view), HistoryCache()
         self._paid_quotes = PaidQuotes(view.store, monotonic)
         self._streams: set[asyncio.Task[Any]] = set()
 
@@ -271,4 +270,4 @@ class ScreenReadsServicer(screens_pb2_grpc.ScreenReadsServiceServicer):
 
     def _habits(self, query: payments_pb2.HabitsQuery) -> payments_pb2.Habits:
         account = self._view.parties.customer(query.currency, query.msisdn)
-        return RecentPayees(self._view, account, 0, self._trails).habits(query.only)
+        return RecentPayees(self._view, account, 0, self._histories).habits(query.only)

@@ -6,9 +6,10 @@ They cover profiles, recent payees, disputes and repeat rules, and the calls of 
 from __future__ import annotations
 
 import asyncio
-from typing import Any
+from collections.abc import Callable
+from typing import Any, TypeVar
 
-from kibubu.payments.v1 import payments_pb2 as p
+from kibubu.payments.v1 import payments_pb2 as pb
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
@@ -31,12 +32,12 @@ from node.service.limits import (
     PAYMENTS_IN_CALL_MAX,
     REPEAT_WINDOW_S_MAX,
 )
-from node.service.payments import own_limits, protection, recent_payees
+from node.service.payments import own_limits, protection
 from node.service.payments.order import OK, Order, Signing
 from node.service.payments.pin_orders import pin_of_retry
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.quotes import identify_number
-from node.service.payments.recent_payees import CpuBudget, HistoryCache, RecentPayees
+from node.service.payments.recent_payees import CpuBudget, HistoryCache, RecentPayees, forget_biller_command
 from node.service.payments.repeats import REPEAT_RULE
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView, moment_ns
@@ -50,11 +51,12 @@ from node.service.rpc.raft_waits import ReadBarrier
 from node.service.settings.key_ring import keyed_hash
 from node.storage.books.ledger_store import StoredPayment
 
-_BUSY = p.Habits(is_busy=True)
+_BUSY = pb.Habits(is_busy=True)
 _APPLIED = (CommandStatus.OK, CommandStatus.EXISTS)
+_Response = TypeVar("_Response")
 
 
-class HabitsServicer(Servicer):
+class SelfServiceServicer(Servicer):
     def __init__(
         self, view: LedgerView, pipeline: PaymentPipeline, barrier: ReadBarrier, guard: Guard, admission: Admission
     ) -> None:
@@ -65,71 +67,70 @@ class HabitsServicer(Servicer):
         self._guard = guard
         self._admission = admission
         self._budget = CpuBudget(lambda: pipeline.queue_length)
-        self._trails = HistoryCache()
+        self._histories = HistoryCache()
         self._stored, self._returns = StoredPayments(view), PaymentReturns(view)
 
     @leader_only
-    async def GetProfiles(self, request: p.GetProfilesRequest, context: Any) -> p.GetProfilesResponse:
+    async def GetProfiles(self, request: pb.GetProfilesRequest, context: Any) -> pb.GetProfilesResponse:
         # Every session calls this, so it skips the read barrier. It still needs the leader, because a lagging follower
         # could report that a customer has no account.
         check_count("phones", len(request.phones), PAYMENTS_IN_CALL_MAX)
         as_of_ns = moment_ns(self._view)
         phones = [self._states.phone(one.currency, one.msisdn) for one in request.phones]
-        profiles = [profile_of(self._states, one, as_of_ns) for one in phones]
-        return p.GetProfilesResponse(profiles=profiles)
+        return pb.GetProfilesResponse(profiles=[profile_of(self._states, one, as_of_ns) for one in phones])
 
     @leader_only
-    async def IdentifyNumbers(self, request: p.IdentifyNumbersRequest, context: Any) -> p.IdentifyNumbersResponse:
+    async def IdentifyNumbers(self, request: pb.IdentifyNumbersRequest, context: Any) -> pb.IdentifyNumbersResponse:
         # The quote that follows has the read barrier.
         check_count("numbers", len(request.numbers), PAYMENTS_IN_CALL_MAX)
-        return p.IdentifyNumbersResponse(identities=[identify_number(self._view, one) for one in request.numbers])
+        return pb.IdentifyNumbersResponse(identities=[identify_number(self._view, one) for one in request.numbers])
 
     @leader_only
-    async def GetHabits(self, request: p.GetHabitsRequest, context: Any) -> p.GetHabitsResponse:
+    async def GetHabits(self, request: pb.GetHabitsRequest, context: Any) -> pb.GetHabitsResponse:
         check_count("queries", len(request.queries), HABITS_IN_CALL_MAX)
         if self._budget.is_spent():
-            return p.GetHabitsResponse(habits=[_BUSY] * len(request.queries))
+            return pb.GetHabitsResponse(habits=[_BUSY] * len(request.queries))
         # A list of the current state guarantees nothing, so it needs no read barrier.
         if any(query.as_of_ns for query in request.queries):
             await self._barrier()
         habits = await asyncio.to_thread(lambda: [self._habits(query) for query in request.queries])
-        return p.GetHabitsResponse(habits=habits)
+        return pb.GetHabitsResponse(habits=habits)
 
-    def _habits(self, query: p.HabitsQuery) -> p.Habits:
+    def _habits(self, query: pb.HabitsQuery) -> pb.Habits:
         if self._budget.is_spent():
             return _BUSY
         view, began_s = self._view, sources.thread_time()
         account = view.parties.customer(query.currency, query.msisdn)
-        habits = RecentPayees(view, account, query.as_of_ns, self._trails).habits(query.only)
+        habits = RecentPayees(view, account, query.as_of_ns, self._histories).habits(query.only)
         self._budget.spend(sources.thread_time() - began_s)
         return habits
 
     @leader_only
-    async def ForgetBiller(self, request: p.ForgetBillerRequest, context: Any) -> p.OwnAccountResponse:
+    async def ForgetBiller(self, request: pb.ForgetBillerRequest, context: Any) -> pb.OwnAccountResponse:
         await self._barrier()
         view = self._view
         account = view.parties.customer(request.currency, request.msisdn)
         if not account:
-            return _response(PaymentStatus.PAYER_NOT_FOUND)
+            return with_status(pb.OwnAccountResponse, PaymentStatus.PAYER_NOT_FOUND)
         biller = view.parties.account(view.tariffs.ledger_of(request.currency), "paybill", request.paybill)
-        command = recent_payees.forget_biller_command(view, account, biller, request.reference)
-        return _response(OK, await self._write(command) if command is not None else 0)
+        command = forget_biller_command(view, account, biller, request.reference)
+        return with_status(pb.OwnAccountResponse, OK, position=await self._write(command) if command is not None else 0)
 
     @leader_only
-    async def DisputeReversal(self, request: p.DisputeReversalRequest, context: Any) -> p.DisputeReversalResponse:
-        if [bool(request.payment_id), bool(request.receipt), bool(request.number)].count(True) != 1:
-            raise InvalidRequestError("payment_id: give exactly one of payment_id, receipt and number")
+    async def DisputeReversal(self, request: pb.DisputeReversalRequest, context: Any) -> pb.DisputeReversalResponse:
+        check_names_one_payment(request)
         await self._barrier()
         reversal = await self._own_reversal(request)
         if reversal is None:
-            return _disputed(PaymentStatus.ORIGINAL_NOT_FOUND)
+            return with_status(pb.DisputeReversalResponse, PaymentStatus.ORIGINAL_NOT_FOUND)
         if self._view.history.end(reversal) != layout.ACTIVE:
-            return _disputed(PaymentStatus.ORIGINAL_IS_NOT_REVERSIBLE)
+            return with_status(pb.DisputeReversalResponse, PaymentStatus.ORIGINAL_IS_NOT_REVERSIBLE)
         if not records.dispute_time_ns(self._view.store, reversal):
             await self._write(records.dispute_command(reversal, self._view.pin_key))
-        return _disputed(OK, self._returns.described(reversal, int(reversal.record["amount_minor"])))
+        described = self._returns.described(reversal, int(reversal.record["amount_minor"]))
+        return with_status(pb.DisputeReversalResponse, OK, reversal=described)
 
-    async def _own_reversal(self, request: p.DisputeReversalRequest) -> StoredPayment | None:
+    async def _own_reversal(self, request: pb.DisputeReversalRequest) -> StoredPayment | None:
         """Return the reversal that the request names, or None unless it reserved this phone's money."""
         currency, msisdn = request.currency, request.msisdn
         if request.number:
@@ -155,7 +156,7 @@ class HabitsServicer(Servicer):
         return outcome.position
 
     @leader_only
-    async def SetRepeatRule(self, request: p.SetRepeatRuleRequest, context: Any) -> p.OwnAccountResponse:
+    async def SetRepeatRule(self, request: pb.SetRepeatRuleRequest, context: Any) -> pb.OwnAccountResponse:
         request_id = id_from_bytes(request.request_id, "request_id")
         if not request_id:
             raise InvalidRequestError("request_id: must not be zero")
@@ -165,7 +166,7 @@ class HabitsServicer(Servicer):
         ledger, shown = self._view.tariffs.ledger_of(request.currency), context.auth_context()
         account = self._business(ledger, request)
         if not account:
-            return _response(PaymentStatus.PAYER_NOT_FOUND)
+            return with_status(pb.OwnAccountResponse, PaymentStatus.PAYER_NOT_FOUND)
         author = person_of(shown)
         if request.pin or role_of(shown) != "operator":
             author = "its owner"
@@ -173,33 +174,24 @@ class HabitsServicer(Servicer):
             order = Order(request_id, PIN_ALONE, ledger, content, account, account)
             signed = await self._pipeline.decide(order, request.pin)
             if signed.status:
-                return _response(PaymentStatus(signed.status), pin_tries_left=signed.pin_tries_left)
+                return with_status(
+                    pb.OwnAccountResponse, PaymentStatus(signed.status), pin_tries_left=signed.pin_tries_left
+                )
         command = REPEAT_RULE.put(account, request.window_s, request_id=request.request_id, author=author)
         (outcome,) = (await self._admission.submit(commands=[command])).commands
         if outcome.status not in _APPLIED:
-            return _response(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
-        return _response(OK, outcome.position)
+            return with_status(pb.OwnAccountResponse, PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
+        return with_status(pb.OwnAccountResponse, OK, position=outcome.position)
 
-    def _business(self, ledger: int, request: p.SetRepeatRuleRequest) -> int:
+    def _business(self, ledger: int, request: pb.SetRepeatRuleRequest) -> int:
         keys = [key for key in BUSINESS_KEYS if request.handle_key in ("", key)]
         accounts = {self._view.parties.account(ledger, key, request.business) for key in keys} - {0}
         if not keys or len(accounts) > 1:
             raise InvalidRequestError(f"handle_key: must say which of {', '.join(BUSINESS_KEYS)} is meant")
         return max(accounts, default=0)
 
-
-def _response(status: PaymentStatus, position: int = 0, *, pin_tries_left: int = 0) -> p.OwnAccountResponse:
-    name = status.name.lower()
-    return p.OwnAccountResponse(status=status, status_name=name, position=position, pin_tries_left=pin_tries_left)
-
-
-def _disputed(status: PaymentStatus, reversal: p.Returnable | None = None) -> p.DisputeReversalResponse:
-    return p.DisputeReversalResponse(status=status, status_name=status.name.lower(), reversal=reversal)
-
-
-class ChecksServicer(HabitsServicer):
     @leader_only
-    async def CheckIdentity(self, request: p.CheckIdentityRequest, context: Any) -> p.CheckIdentityResponse:
+    async def CheckIdentity(self, request: pb.CheckIdentityRequest, context: Any) -> pb.CheckIdentityResponse:
         id_from_bytes(request.request_id, "request_id")
         if bool(request.agent) == bool(request.agent_msisdn):
             raise InvalidRequestError("agent: give either agent or agent_msisdn, but not both")
@@ -209,11 +201,11 @@ class ChecksServicer(HabitsServicer):
             )
         await self._barrier()
         status, tries_left = await self._check_identity(request, id_number)
-        return p.CheckIdentityResponse(status=status, status_name=status.name.lower(), pin_tries_left=tries_left)
+        return with_status(pb.CheckIdentityResponse, status, pin_tries_left=tries_left)
 
-    async def _check_identity(self, request: p.CheckIdentityRequest, id_number: str) -> tuple[PaymentStatus, int]:
+    async def _check_identity(self, request: pb.CheckIdentityRequest, id_number: str) -> tuple[PaymentStatus, int]:
         view, currency = self._view, request.currency
-        caller = p.Payment(payer=request.agent, payer_msisdn=request.agent_msisdn, currency=currency)
+        caller = pb.Payment(payer=request.agent, payer_msisdn=request.agent_msisdn, currency=currency)
         _, agent = view.parties.caller(view.tariffs.ledger_of(currency), ("agent",), caller, 0)
         if view.parties.kind_of(agent) not in AGENTS:
             return PaymentStatus.PAYER_IS_NO_AGENT, 0
@@ -228,20 +220,18 @@ class ChecksServicer(HabitsServicer):
         return status, tries_left
 
     @leader_only
-    async def ManageOwnLimit(self, request: p.ManageOwnLimitRequest, context: Any) -> p.ManageOwnLimitResponse:
+    async def ManageOwnLimit(self, request: pb.ManageOwnLimitRequest, context: Any) -> pb.ManageOwnLimitResponse:
         request_id, view = id_from_bytes(request.request_id, "request_id"), self._view
         if request.limit_minor < 0:
             raise InvalidRequestError("limit_minor: must not be negative")
         await self._barrier()
         account = view.parties.customer(request.currency, request.msisdn)
         status, tries_left = await self._manage_limit(request, request_id, account)
-        return p.ManageOwnLimitResponse(
-            status=status, status_name=status.name.lower(), pin_tries_left=tries_left,
-            limit=None if status else own_limits.described(view.store, account, view.time_ns()),
-        )  # fmt: skip
+        limit = None if status else own_limits.described(view.store, account, view.time_ns())
+        return with_status(pb.ManageOwnLimitResponse, status, pin_tries_left=tries_left, limit=limit)
 
     async def _manage_limit(
-        self, request: p.ManageOwnLimitRequest, request_id: int, account: int
+        self, request: pb.ManageOwnLimitRequest, request_id: int, account: int
     ) -> tuple[PaymentStatus, int]:
         view, limit_minor = self._view, request.limit_minor
         if not account:
@@ -270,3 +260,13 @@ class ChecksServicer(HabitsServicer):
         if not outcome.status and is_locked(store, account):  # A retry must not confirm a guess that was not counted.
             return PaymentStatus.PIN_LOCKED, 0
         return PaymentStatus(outcome.status), outcome.pin_tries_left
+
+
+def with_status(response: Callable[..., _Response], status: PaymentStatus, **fields: object) -> _Response:
+    """Return a response with a status, the status's name and these other fields."""
+    return response(status=status, status_name=status.name.lower(), **fields)
+
+
+def check_names_one_payment(request: pb.DisputeReversalRequest | pb.StopPaymentRequest) -> None:
+    if [bool(request.payment_id), bool(request.receipt), bool(request.number)].count(True) != 1:
+        raise InvalidRequestError("payment_id: give exactly one of payment_id, receipt and number")

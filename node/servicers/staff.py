@@ -88,10 +88,8 @@ class StaffServicer(Servicer, staff_pb2_grpc.StaffServiceServicer):
 
     def _line_of(self, request: pb.MoveFloatRequest, ledger: int) -> FloatLine:
         given, now_ns = request.bank_line, self._time_ns()
-        if (
-            day_in("value_day", given.value_day) > BY_NUMBER[ledger].clock.day_number(now_ns)
-            and request.amount_minor > 0
-        ):
+        is_in_future = day_in("value_day", given.value_day) > BY_NUMBER[ledger].clock.day_number(now_ns)
+        if is_in_future and request.amount_minor > 0:
             raise InvalidRequestError(f"bank_line.value_day: the deposit cannot become float before {given.value_day}")
         line = line_of(given, ledger, request.amount_minor, request.reference, now_ns)
         return replace(line, account=request.account_number)
@@ -182,10 +180,8 @@ class StaffServicer(Servicer, staff_pb2_grpc.StaffServiceServicer):
         if min(amounts_minor) <= 0 or (terms.digest_of(request.shares), sum(amounts_minor)) not in agreed.pages:
             raise InvalidRequestError("shares: do not match any page of the approved interest document")
         is_known = accounts.max() <= self._store.accounts_total and (accounts[1:] > accounts[:-1]).all()
-        if (
-            not is_known
-            or not np.isin(self._store.columns[accounts.astype(int), Column.KIND], staff_rules.HOLDERS).all()
-        ):
+        columns = self._store.columns
+        if not is_known or not np.isin(columns[accounts.astype(int), Column.KIND], staff_rules.HOLDERS).all():
             raise InvalidRequestError(
                 "shares: must be for customers, agents and businesses, in ascending order of account number"
             )
