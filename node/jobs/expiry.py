@@ -28,7 +28,7 @@ class Expiry:
         self._consensus = consensus
         self._next_expiry_ns = next_expiry_ns
         self._time_ns = time_ns
-        self._under_way = False
+        self._is_in_flight = False
 
     async def run(self) -> None:
         while True:
@@ -37,11 +37,11 @@ class Expiry:
 
     def propose_if_due(self) -> bool:
         due_ns, now_ns = self._next_expiry_ns(), self._time_ns()
-        if not due_ns or due_ns > now_ns or self._under_way or not self._consensus.status().ready:
+        if not due_ns or due_ns > now_ns or self._is_in_flight or not self._consensus.status().ready:
             return False
-        self._under_way = True
+        self._is_in_flight = True
         self._consensus.propose(encode_entry(now_ns), self._finished)
         return True
 
     def _finished(self, _: ProposalOutcome) -> None:
-        self._under_way = False
+        self._is_in_flight = False

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 
 from kibubu.raft.v1 import raft_pb2
@@ -40,20 +41,16 @@ def keep_erasure_lists(store: LedgerStore, paths: Sequence[Path]) -> None:
     everything = in_ledger.union(*listed.values())
     store.personal.note_earlier(everything - in_ledger)
     for path in paths:
-        _append(path, everything - listed[path])
-
-    def note(erasures: Sequence[Erasure]) -> None:
-        for path in paths:
-            _append(path, erasures)
-
-    store.on_erasures = note
+        _append([path], everything - listed[path])
+    store.on_erasures = partial(_append, paths)
 
 
-def _append(path: Path, erasures: Iterable[Erasure]) -> None:
-    try:
-        append_erasures(path, erasures)
-    except OSError as error:
-        _log.error("the list of erasures could not be written, and is completed at the next start: %s", error)
+def _append(paths: Sequence[Path], erasures: Collection[Erasure]) -> None:
+    for path in paths:
+        try:
+            append_erasures(path, erasures)
+        except OSError as error:
+            _log.error("the list of erasures could not be written, and is completed at the next start: %s", error)
 
 
 class PersonalDataJob:

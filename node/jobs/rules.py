@@ -6,6 +6,7 @@ apply the previous version. The receipt key is logged only after version 4, beca
 
 from __future__ import annotations
 
+import asyncio
 import hmac
 import logging
 from collections.abc import Callable
@@ -18,7 +19,6 @@ from node.ledger import ruleset
 from node.ledger.statuses import CommandStatus
 from node.payments import receipts
 from node.payments.plan import derived_id
-from node.service.background import repeat
 from node.service.fraud import thresholds
 from node.service.records.codecs import BYTES, DECIMAL, TEXT_KEY
 from node.service.records.record_type import RecordType
@@ -50,11 +50,9 @@ class RulesRunner:
         self._consensus, self._store, self._admission, self._known = consensus, store, admission, known
 
     async def run(self) -> None:
-        await repeat(self._catch_up, POLL_S)
-
-    async def _catch_up(self) -> None:
-        while await self.poll():
-            pass
+        while True:
+            if not await self.poll():
+                await asyncio.sleep(POLL_S)
 
     async def poll(self) -> bool:
         """Log the next rules version or the receipt key, if one is due. Return True if the ledger accepted it."""

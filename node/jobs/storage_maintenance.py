@@ -33,7 +33,7 @@ from node.storage.books.verify import PROBLEMS_MAX
 from node.storage.damage import STORAGE_FAILURES
 
 _log = logging.getLogger("kibubu.storage")
-LOOK_EVERY_S = 600.0
+POLL_EVERY_S = 600.0
 REST_PER_WORK = 3  # Payments keep three quarters of the interpreter's time.
 CHECKPOINT_S_MAX = 30.0
 _POLL_S = 0.01
@@ -55,7 +55,7 @@ class Archiver:
         self._obstacle = ""  # why the last automatic archiving failed, or ""
 
     async def run(self) -> None:
-        await repeat(self.poll, LOOK_EVERY_S)
+        await repeat(self.poll, POLL_EVERY_S)
 
     async def poll(self) -> None:
         """Archive the days that are old enough by the ledger's clock, and finish any interrupted move."""
@@ -132,12 +132,6 @@ class Archiver:
         self._thread.shutdown(cancel_futures=True)
 
 
-# Runs the background integrity scan, which repeatedly reads all stored data at a limited rate.
-#
-# Passes start a minimum time apart, so that a small ledger is not rescanned constantly. A second thread of this kind
-# builds missing daily totals (node/storage/books/day_backfill.py).
-
-
 class Steps(Protocol):
     def step(self) -> int:
         """Process about `STEP_BYTES` of data. Return 0 when a pass is complete."""
@@ -146,6 +140,9 @@ class Steps(Protocol):
 
 class ScrubThread:
     """A thread that runs a scan at a limited rate.
+
+    Passes start a minimum time apart, so that a small ledger is not rescanned constantly. Besides the integrity scan,
+    such a thread builds missing daily totals (node/storage/books/day_backfill.py).
 
     If the scan fails, `on_damage` is called once on this thread, and must end the process.
     """
@@ -169,8 +166,7 @@ class ScrubThread:
         try:
             pass_began_s = sources.monotonic()
             while not self._stopping.is_set():
-                step_began_s = sources.monotonic()
-                next_s = step_began_s + self._pause_s
+                next_s = sources.monotonic() + self._pause_s
                 if not self._scrubber.step():
                     next_s = pass_began_s = max(next_s, pass_began_s + self._pass_s_min)
                 self._stopping.wait(max(0.0, next_s - sources.monotonic()))

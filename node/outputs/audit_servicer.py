@@ -1,5 +1,7 @@
 """Implements AuditService, which finds audit records through their index and describes the changes in them.
 
+node/service/rpc/audit.py writes the records and the index.
+
 The anchors of the console's audit log are stored as the versions of one record.
 """
 
@@ -41,15 +43,15 @@ from node.storage.books.ledger_reader import DOCUMENTS_PAGE_MAX, LedgerReader
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.replies import stored_payment, stored_transfer
 
-# Finds audit records through their index, and describes the changes that they cover.
-#
-# node/service/rpc/audit.py writes the records and the index.
-
 _SLACK_MS = 10  # the ledger's time may be a little ahead of the leader's stamps
 _VERSIONS_AT_ONCE = 100
+_TOKEN = re.compile(r"([1-9][0-9]{0,17})?", re.ASCII)
+ANCHOR = RecordType("console_audit_anchor", TEXT_KEY, BYTES)  # the entry's number, big-endian, and then its hash
+_ANCHOR_KEY, _NUMBER_BYTES, _HASH_BYTES = "head", 8, 32
+_ANCHOR_TOKEN = re.compile(r"([1-9][0-9]{0,8})?", re.ASCII)
 
 
-def audit_page(
+def _audit_page(
     store: LedgerStore, request: pb.ListAuditRecordsRequest, before: int, size: int, is_over: IsOver
 ) -> pb.ListAuditRecordsResponse:
     """Return a page of matching audit records, newest first, from below position `before` (0 starts at the newest).
@@ -139,9 +141,8 @@ def _command(store: LedgerStore, opened: OpenBatch, command: raft_pb2.Command, w
         change.account_number = getattr(command, action).account_number
     elif action == "put_document":
         put = command.put_document
-        change.document = (
-            f"{put.kind}/{put.key}" if put.kind in (*documents.KINDS, proposals.PROPOSAL.name) else put.kind
-        )
+        shows_key = put.kind in (*documents.KINDS, proposals.PROPOSAL.name)
+        change.document = f"{put.kind}/{put.key}" if shows_key else put.kind
         change.account_number = int(put.key) if put.kind == EXPORT.name else 0
     return change
 
@@ -174,9 +175,6 @@ def _money(record: Records, debit: str, credit: str) -> pb.Change:
     )  # fmt: skip
 
 
-_TOKEN = re.compile(r"([1-9][0-9]{0,17})?", re.ASCII)
-
-
 class AuditServicer(Servicer, audit_pb2_grpc.AuditServiceServicer):
     def __init__(self, store: LedgerStore, barrier: ReadBarrier, guard: Guard, reports: ReportThreads) -> None:
         self._store, self._barrier, self._guard, self._reports = store, barrier, guard, reports
@@ -191,12 +189,7 @@ class AuditServicer(Servicer, audit_pb2_grpc.AuditServiceServicer):
             raise InvalidRequestError("to_time_ns: must not be before from_time_ns")
         await self._barrier()
         before = int(request.page_token or 0)
-        return await self._reports.run(partial(audit_page, self._store, request, before, size), goes_on=bool(before))
-
-
-ANCHOR = RecordType("console_audit_anchor", TEXT_KEY, BYTES)  # the entry's number, big-endian, and then its hash
-_ANCHOR_KEY, _NUMBER_BYTES, _HASH_BYTES = "head", 8, 32
-_ANCHOR_TOKEN = re.compile(r"([1-9][0-9]{0,8})?", re.ASCII)
+        return await self._reports.run(partial(_audit_page, self._store, request, before, size), goes_on=bool(before))
 
 
 def anchor_command(request: staff_pb2.AnchorAuditLogRequest) -> raft_pb2.Command:
@@ -206,24 +199,17 @@ def anchor_command(request: staff_pb2.AnchorAuditLogRequest) -> raft_pb2.Command
     if len(request.hash) != _HASH_BYTES:
         raise InvalidRequestError(f"hash: must have {_HASH_BYTES} bytes")
     body = request.entry_number.to_bytes(_NUMBER_BYTES, "big") + request.hash
-    return ANCHOR.put(
-        _ANCHOR_KEY, body, request_id=hashlib.blake2b(body, digest_size=16, person=b"console anchor").digest()
-    )
+    request_id = hashlib.blake2b(body, digest_size=16, person=b"console anchor").digest()
+    return ANCHOR.put(_ANCHOR_KEY, body, request_id=request_id)
 
 
 def anchors_page(store: LedgerReader, page_token: str) -> staff_pb2.ListAuditLogAnchorsResponse:
     if not _ANCHOR_TOKEN.fullmatch(page_token):
         raise InvalidRequestError("page_token: must be the next_page_token of an earlier response")
     versions = ANCHOR.versions(store, _ANCHOR_KEY, int(page_token or 0), DOCUMENTS_PAGE_MAX)
-    anchors = (
-        staff_pb2.AuditLogAnchor(
-            entry_number=int.from_bytes(one.body[:_NUMBER_BYTES], "big"),
-            hash=one.body[_NUMBER_BYTES:],
-            timestamp_ns=one.timestamp_ns,
-        )
-        for one in versions
-    )
     has_more = versions and versions[-1].version > 1
-    return staff_pb2.ListAuditLogAnchorsResponse(
-        anchors=anchors, next_page_token=str(versions[-1].version) if has_more else ""
-    )
+    page = staff_pb2.ListAuditLogAnchorsResponse(next_page_token=str(versions[-1].version) if has_more else "")
+    for one in versions:
+        number = int.from_bytes(one.body[:_NUMBER_BYTES], "big")
+        page.anchors.add(entry_number=number, hash=one.body[_NUMBER_BYTES:], timestamp_ns=one.timestamp_ns)
+    return page

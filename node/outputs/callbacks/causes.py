@@ -17,8 +17,9 @@ from kibubu.raft.v1 import raft_pb2
 from node.ledger.columns import AccountKind, Column
 from node.ledger.layout import O_CREDIT_BALANCE, O_DEBIT_BALANCE, O_ORIGINAL
 from node.ledger.records import TransferFlag, asked_id
-from node.ledger.statuses import CommandStatus, PaymentKind, TransferCode
+from node.ledger.statuses import PaymentKind, TransferCode
 from node.outputs.callbacks.records import RETURNS, VERDICT, Registrations, incoming_between
+from node.outputs.feed.single_events import took_effect
 from node.products.rails.public import FOLLOW_UP
 from node.service.operations import stored as operations
 from node.service.operations.personal_data import customers_in
@@ -82,9 +83,7 @@ class Causes:
                     yield from self._confirmation(len(opened.entry.payments) + at, stored, opened, at)
 
     def _confirmation(self, offset: int, stored: StoredPayment, opened: OpenBatch, first: int) -> Iterator[Cause]:
-        """Yield the payment's confirmation if its payee has a URL. `first` is the offset of the first posting
-        transfer.
-        """
+        """Yield the payment's confirmation if its payee has a URL. `first` is the offset of its first posting."""
         kind, batch = int(stored.record["kind"]), opened.batch
         account = int(stored.transfers["credit_account"][-1] if kind == _ABROAD else stored.record["payee_account"])
         registration = self._registrations.of(account, batch.position)
@@ -102,9 +101,8 @@ class Causes:
 
     def _incoming(self, stored: StoredPayment, account: int) -> Incoming:
         kind = int(stored.record["kind"])
-        incoming = incoming_between(
-            self._view, int(self._view.history.paid_by(stored).record["payer_account"]), account
-        )
+        payer = int(self._view.history.paid_by(stored).record["payer_account"])
+        incoming = incoming_between(self._view, payer, account)
         incoming.payment_id = asked_id(stored.record).to_bytes(16, "big")
         incoming.receipt = receipt_text(self._view.store, stored)
         incoming.amount_minor = int((stored.transfers[-1] if kind == _ABROAD else stored.record)["amount_minor"])
@@ -136,7 +134,7 @@ class Causes:
         for offset, command in enumerate(commands[:], len(entry.payments) + len(entry.transfers)):
             if (operation := OPERATION.written_by(command) or self._reversed_by(command)) is None:
                 continue
-            if operation.callback_url and operations.is_final(operation) and self._took_effect(command, batch.position):
+            if operation.callback_url and operations.is_final(operation) and took_effect(self._store, command, opened):
                 # The ID includes the end time. After a restore, the operation may end again with another result, and
                 # the receiver must not discard that as a duplicate.
                 delivery = Delivery(
@@ -158,7 +156,3 @@ class Causes:
             return None
         operation = operations.read(self._store, bytes.fromhex(follow_up.payment_id))
         return operation if operation is not None and operation.transaction.payee.institution else None
-
-    def _took_effect(self, command: raft_pb2.Command, position: int) -> bool:
-        found = self._store.remembered(command.request_id)
-        return found is not None and (found.outcome.position, found.outcome.status) == (position, CommandStatus.OK)

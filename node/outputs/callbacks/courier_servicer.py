@@ -22,7 +22,6 @@ from node.ledger.statuses import PaymentKind, TransferCode
 from node.outputs.callbacks import limits, records
 from node.outputs.callbacks.deliveries import shortened
 from node.outputs.callbacks.dispatch import CallbackContext, Dispatcher
-from node.outputs.callbacks.limits import CLAIM_WAIT_S
 from node.outputs.callbacks.records import MERCHANTS, RETURNS, Registrations, incoming_between, signing_keys
 from node.service import sources
 from node.service.api_keys.keys import BUSINESS_FORM
@@ -32,10 +31,6 @@ from node.service.payments.order import Order
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
 from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
-
-# Asks a business, through an API edge, whether it accepts an incoming payment.
-#
-# Nothing moves and nothing is logged while the answer is awaited. If the leader fails, the payer's retry asks again.
 
 _KIND = int(Column.KIND)
 _NOT_VALIDATED = frozenset({*RETURNS, PaymentKind.REDEEM_VOUCHER})  # This money has already left its payer.
@@ -50,7 +45,10 @@ class _PendingValidation:
 
 
 class Validations:
-    """Sends validation requests to payees through the edges, and awaits their verdicts."""
+    """Sends validation requests to payees through the edges, and awaits their verdicts.
+
+    Nothing moves and nothing is logged while a verdict is awaited. If the leader fails, the payer's retry asks again.
+    """
 
     def __init__(
         self, shared: CallbackContext, registrations: Registrations, barrier: ReadBarrier, guard: Guard,
@@ -143,11 +141,8 @@ class Validations:
             self._open_of[business] -= 1
         if question.report.done():
             return question.report.result()
-        return pb.Report(
-            attempt=pb.Attempt(
-                send_time_ns=event.create_time_ns, error="no API edge reported sending the validation request in time"
-            )
-        )
+        error = "no API edge reported sending the validation request in time"
+        return pb.Report(attempt=pb.Attempt(send_time_ns=event.create_time_ns, error=error))
 
     def _keep(self, business: str, delivery: pb.Delivery, report: pb.Report) -> None:
         if report.HasField("verdict"):
@@ -188,7 +183,7 @@ class CourierServicer(Servicer, callbacks_pb2_grpc.CourierServiceServicer):
     async def ClaimParcels(self, request: pb.ClaimParcelsRequest, context: Any) -> pb.ClaimParcelsResponse:
         self._shared.metrics.claims.inc()
         with suppress(TimeoutError):
-            async with asyncio.timeout(CLAIM_WAIT_S):
+            async with asyncio.timeout(limits.CLAIM_WAIT_S):
                 while not (parcels := self._parcels(request)):
                     self._shared.has_news.clear()
                     await self._shared.has_news.wait()

@@ -29,6 +29,8 @@ from node.storage.books.ledger_store import LedgerStore
 
 _RECEIVER_BYTES = 512  # reserved in an entry for each receiver of an outbox
 _SUCCESS = range(HTTPStatus.OK, HTTPStatus.MULTIPLE_CHOICES)
+FULL_PAUSE_S = 0.2
+LINGER_S = 0.05  # how long a change that is not urgent waits for others to share its log entry
 
 
 def is_success(attempt: pb.Attempt) -> bool:
@@ -95,10 +97,10 @@ class DeliveryDraft(Transaction):
         else:
             delivery.attempts += 1
             delivery.last_attempt.CopyFrom(shortened(attempt))
-            self._judge(outbox, delivery, attempt)
+            self._end_or_retry(outbox, delivery, attempt)
         self._keep(outbox, delivery)
 
-    def _judge(self, outbox: Outbox, delivery: pb.Delivery, attempt: pb.Attempt) -> None:
+    def _end_or_retry(self, outbox: Outbox, delivery: pb.Delivery, attempt: pb.Attempt) -> None:
         if is_success(attempt):
             self._end(outbox, delivery, pb.DELIVERY_STATE_DELIVERED)
         elif attempt.status == HTTPStatus.GONE:
@@ -168,16 +170,13 @@ class DeliveryDraft(Transaction):
         return self.commands()
 
 
-# The only writer of deliveries and queues, for one term.
-#
-# Changes update the queues in memory before their log entry is applied. If that entry may be lost, this node has lost
-# the leadership too, and the next leader starts from the stored records.
-
-FULL_PAUSE_S = 0.2
-LINGER_S = 0.05  # how long a change that is not urgent waits for others to share its log entry
-
-
 class DeliveryWriter(Writer[DeliveryDraft]):
+    """The only writer of deliveries and queues, for one term.
+
+    Changes update the queues in memory before their log entry is applied. If that entry may be lost, this node has lost
+    the leadership too, and the next leader starts from the stored records.
+    """
+
     def __init__(
         self, view: LedgerView, admission: Admission, term: int, on_written: Callable[[DeliveryDraft], None]
     ) -> None:

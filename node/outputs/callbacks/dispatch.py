@@ -6,28 +6,19 @@ The labels of the metrics name no business and no URL.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import cache, partial
 
 from kibubu.business.v1 import callbacks_pb2 as pb
-from kibubu.business.v1.callbacks_pb2 import DELIVERY_STATE_PENDING, DeliveryState
 from kibubu.business.v1.operations_pb2 import Operation
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from kibubu_shared.process.tasks import run_together
-from node.outputs.callbacks import records
+from node.outputs.callbacks import limits, records
 from node.outputs.callbacks.causes import Cause, Causes
 from node.outputs.callbacks.deliveries import DeliveryDraft, DeliveryWriter, is_skipped, is_success, waits_for
-from node.outputs.callbacks.limits import (
-    ATTEMPT_S,
-    CLAIM_BYTES_MAX,
-    CLAIM_PARCELS_MAX,
-    LOOK_BYTES_MAX,
-    LOOK_ENTRIES_MAX,
-    SLOW_MS,
-    UNMARKED_ENTRIES_MAX,
-)
+from node.outputs.callbacks.limits import UNMARKED_ENTRIES_MAX
 from node.outputs.callbacks.queues import Item, Schedule
 from node.outputs.callbacks.records import MARK, MARK_KEY, signing_keys
 from node.service.api_keys.keys import API_KEY, BUSINESS_ACCOUNT
@@ -42,42 +33,28 @@ from node.storage.archive.catalog import ArchiveError
 from node.storage.batch_codec import open_batch
 from node.storage.books.ledger_store import LedgerStore
 
+IDLE_S = 1.0  # the polling interval for retries and expired leases
+GATHER_S = 0.02  # the polling interval for a busy log
+
 
 class CallbackMetrics:
     def __init__(self, registry: CollectorRegistry) -> None:
-        ended = Counter(
-            "kibubu_callbacks_ended",
-            "Callback deliveries that have ended, by final state",
-            ["state"],
-            registry=registry,
-        )
-        self._ended = {
+        counter = partial(Counter, registry=registry)
+        ended = counter("kibubu_callbacks_ended", "Callback deliveries that have ended, by final state", ["state"])
+        self.ended = {
             state: ended.labels(name.removeprefix("DELIVERY_STATE_").lower())
-            for name, state in DeliveryState.items()
-            if state > DELIVERY_STATE_PENDING
+            for name, state in pb.DeliveryState.items()
+            if state > pb.DELIVERY_STATE_PENDING
         }
         self.pending = Gauge(
             "kibubu_callback_queue_length", "Callback deliveries that are still pending", registry=registry
         )
-        self.claims = Counter(
-            "kibubu_callback_claims", "Requests by API edges for callbacks to send", registry=registry
-        )
-        self.validations = Counter(
-            "kibubu_validations",
-            "Payments that needed validation by their payee, by outcome",
-            ["outcome"],
-            registry=registry,
+        self.claims = counter("kibubu_callback_claims", "Requests by API edges for callbacks to send")
+        self.validations = counter(
+            "kibubu_validations", "Payments that needed validation by their payee, by outcome", ["outcome"]
         )
         for outcome in ("accepted", "refused", "no_verdict", "no_edge"):
             self.validations.labels(outcome)
-
-    def count_ended(self, counts: Mapping[DeliveryState.ValueType, int]) -> None:
-        for state, count in counts.items():
-            self._ended[state].inc(count)
-
-
-IDLE_S = 1.0  # the polling interval for retries and expired leases
-GATHER_S = 0.02  # the polling interval for a busy log
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,7 +116,8 @@ class Dispatcher:
         for queue in draft.pages:
             queue.stored_end_page = queue.end_page
             self.schedule.line_up(queue.receiver)
-        self._shared.metrics.count_ended(draft.ended)
+        for state, count in draft.ended.items():
+            self._shared.metrics.ended[state].inc(count)
         self._announce()
 
     def _announce(self) -> None:
@@ -149,7 +127,7 @@ class Dispatcher:
     def parcels(self, room: int, room_for_slow: int) -> list[pb.Parcel]:
         now_ns, size, parcels = self._view.time_ns(), 0, []
         keys_of, is_off = cache(partial(signing_keys, self._view)), cache(partial(records.is_switched_off, self._store))
-        for item in self._due(now_ns, min(room, CLAIM_PARCELS_MAX), room_for_slow):
+        for item in self._due(now_ns, min(room, limits.CLAIM_PARCELS_MAX), room_for_slow):
             business = item.queue.receiver.outbox.business
             delivery = records.DELIVERY.read_or_empty(self._store, records.delivery_key(business, item.number))
             if not waits_for(delivery, item.turn) or is_off(business, delivery.event.url):
@@ -161,12 +139,12 @@ class Dispatcher:
                 self._job.set_aside(f"delivery {item.number} of {business}", error)
                 continue
             parcels.append(parcel)
-            if (size := size + parcel.ByteSize()) >= CLAIM_BYTES_MAX:
+            if (size := size + parcel.ByteSize()) >= limits.CLAIM_BYTES_MAX:
                 break
         return parcels
 
     def _parcel(self, ticket: pb.Ticket, event: pb.Event, keys: Iterable[bytes]) -> pb.Parcel:
-        parcel = pb.Parcel(signing_keys=list(keys), timeout_ms=ATTEMPT_S * 1_000)
+        parcel = pb.Parcel(signing_keys=list(keys), timeout_ms=limits.ATTEMPT_S * 1_000)
         parcel.ticket.CopyFrom(ticket)  # Passing these to the constructor would serialise and parse them.
         parcel.event.CopyFrom(event)
         add_payer_name(self._view, parcel.event)
@@ -190,7 +168,7 @@ class Dispatcher:
 
     def report(self, report: pb.Report) -> None:
         attempt = report.attempt
-        is_slow = attempt.duration_ms > SLOW_MS or not (is_success(attempt) or is_skipped(attempt))
+        is_slow = attempt.duration_ms > limits.SLOW_MS or not (is_success(attempt) or is_skipped(attempt))
         item = self.schedule.release(report.ticket, is_slow=is_slow)
         # Nothing depends on recording a success quickly.
         self.writer.add(partial(self._note, report, item), is_urgent=is_slow)
@@ -225,8 +203,8 @@ class Intake:
         self.position = self.position or self._first_position()
         if not self.position:
             return
-        last = min(self._store.applied_position, self._store.stored_from(self.position) + LOOK_ENTRIES_MAX - 1)
-        for batch in self._store.export(self.position, last, LOOK_BYTES_MAX):
+        last = min(self._store.applied_position, self._store.stored_from(self.position) + limits.POLL_ENTRIES_MAX - 1)
+        for batch in self._store.export(self.position, last, limits.POLL_BYTES_MAX):
             if self._writer.is_behind:
                 break
             self._unmarked += 1

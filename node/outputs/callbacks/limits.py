@@ -23,7 +23,7 @@ PAGE_DELIVERIES_MAX = 256
 CLAIM_PARCELS_MAX, CLAIM_BYTES_MAX = 256, 1 << 20
 UNWRITTEN_CHANGES_MAX = 8_192
 WRITE_BYTES_MAX = 256 * 1_024
-LOOK_ENTRIES_MAX, LOOK_BYTES_MAX = 256, 4 << 20
+POLL_ENTRIES_MAX, POLL_BYTES_MAX = 256, 4 << 20
 UNMARKED_ENTRIES_MAX = 5_000  # the most entries without callbacks that a new leader must read again
 
 # These bound what is stored and shown.

@@ -15,7 +15,7 @@ from functools import lru_cache
 from itertools import count
 from typing import NamedTuple
 
-from kibubu.business.v1 import callbacks_pb2
+from kibubu.business.v1 import callbacks_pb2 as pb
 
 from node.ledger.tiers import NS
 from node.outputs.callbacks.limits import BUSINESS_IN_FLIGHT_MAX, LEASE_S, RECEIVERS_MAX, WINDOW_MAX, WINDOW_MIN
@@ -97,7 +97,7 @@ class Receiver:
 class Outbox:
     """One business's callback queues and counters."""
 
-    def __init__(self, business: str, record: callbacks_pb2.Outbox) -> None:
+    def __init__(self, business: str, record: pb.Outbox) -> None:
         self.business = business
         self.deliveries, self.pending, self.queue_time_ns = record.deliveries, record.pending, record.queue_time_ns
         self.in_flight = 0
@@ -137,22 +137,20 @@ class Outbox:
         if len(self._idle_windows) > RECEIVERS_MAX:
             del self._idle_windows[next(iter(self._idle_windows))]
 
-    def record(self) -> callbacks_pb2.Outbox:
-        record = callbacks_pb2.Outbox(
-            deliveries=self.deliveries, pending=self.pending, queue_time_ns=self.queue_time_ns
-        )
+    def record(self) -> pb.Outbox:
+        record = pb.Outbox(deliveries=self.deliveries, pending=self.pending, queue_time_ns=self.queue_time_ns)
         for name, receiver in self.receivers.items():
             for failures, queue in receiver.queues.items():
                 record.spans.add(receiver=name, failures=failures, first_page=queue.first_page, end_page=queue.end_page)
         return record
 
 
-# Chooses the next callback to send, round-robin among the receivers and within their concurrency limits.
-#
-# Leases are kept only in memory, so a new leader hands out again every delivery that has no report in the log.
-
-
 class Schedule:
+    """Chooses the next callback to send, round-robin among the receivers and within their concurrency limits.
+
+    Leases are kept only in memory, so a new leader hands out again every delivery that has no report in the log.
+    """
+
     def __init__(self, store: LedgerStore) -> None:
         self._store = store
         self._outboxes: dict[str, Outbox] = {}
@@ -208,15 +206,15 @@ class Schedule:
                 return queue.due.popleft()
         return None
 
-    def lease(self, item: Item, now_ns: int) -> callbacks_pb2.Ticket:
+    def lease(self, item: Item, now_ns: int) -> pb.Ticket:
         receiver = item.queue.receiver
         receiver.in_flight += 1
         receiver.in_flight_peak = max(receiver.in_flight_peak, receiver.in_flight)
         receiver.outbox.in_flight += 1
         self._leases[receiver.outbox.business, item.number, item.turn] = now_ns + LEASE_S * NS, item
-        return callbacks_pb2.Ticket(business=receiver.outbox.business, number=item.number, turn=item.turn)
+        return pb.Ticket(business=receiver.outbox.business, number=item.number, turn=item.turn)
 
-    def release(self, ticket: callbacks_pb2.Ticket, *, is_slow: bool) -> Item | None:
+    def release(self, ticket: pb.Ticket, *, is_slow: bool) -> Item | None:
         """End a lease and return its item. Return None if the lease has expired or was granted by another leader."""
         _, item = self._leases.pop((ticket.business, ticket.number, ticket.turn), (0, None))
         if item is not None:

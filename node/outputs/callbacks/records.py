@@ -1,6 +1,7 @@
 """The records that the ledger keeps about callbacks, and the registered URLs and signing secrets read from them.
 
-Signing secrets are derived from the PIN key, so that no log or backup contains one.
+Signing secrets are derived from the PIN key, so that no log or backup contains one. A secret uses the PIN key that was
+in force when its salt was written, so rotating the PIN key changes no secret.
 """
 
 from __future__ import annotations
@@ -11,8 +12,7 @@ import hmac
 from base64 import b64encode
 from functools import partial
 
-from kibubu.business.v1 import callbacks_pb2
-from kibubu.business.v1.callbacks_pb2 import Incoming, Registration
+from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountKind, Column
@@ -29,9 +29,13 @@ from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.personal_data import Fields
 
 AUTHOR = "kibubu"
+MERCHANTS = {int(AccountKind.TILL): "till", int(AccountKind.PAYBILL): "paybill"}
+RETURNS = (PaymentKind.REVERSAL, PaymentKind.REFUND)  # a shop would mistake its own returned money for a sale
+ONE_URL_FOR_BOTH = "must differ from the confirmation URL while validation is on"
+_PURPOSE = b"kibubu: signs callbacks\0"  # No other use of the PIN key has this prefix.
 
 
-def _personal(fields: Fields, _: str, delivery: callbacks_pb2.Delivery) -> callbacks_pb2.Delivery:
+def _personal(fields: Fields, _: str, delivery: pb.Delivery) -> pb.Delivery:
     """Convert the bodies of the last attempt, which are empty once any customer whom they may name is erased."""
     if not delivery.HasField("last_attempt"):
         return delivery
@@ -51,20 +55,18 @@ def _personal(fields: Fields, _: str, delivery: callbacks_pb2.Delivery) -> callb
 DELIVERY = RecordType(
     "callback",
     TEXT_KEY,
-    prefixed_proto(callbacks_pb2.Delivery),
+    prefixed_proto(pb.Delivery),
     personal=_personal,
-    is_finished=lambda one: one.state != callbacks_pb2.DELIVERY_STATE_PENDING,
+    is_finished=lambda one: one.state != pb.DELIVERY_STATE_PENDING,
 )
-# by business
-OUTBOX = RecordType("callback_outbox", TEXT_KEY, prefixed_proto(callbacks_pb2.Outbox), is_finished=never)
-# by Queue.key_of
-PAGE = RecordType("callback_page", TEXT_KEY, prefixed_proto(callbacks_pb2.QueuePage), is_finished=never)
-MARK = RecordType("callback_mark", TEXT_KEY, prefixed_proto(callbacks_pb2.LogMark), is_finished=never)  # by MARK_KEY
-SWITCH = RecordType("callback_switch", TEXT_KEY, prefixed_proto(callbacks_pb2.AddressSwitch))  # by address_key
-REGISTRATION = RecordType("callback_registration", NUMBER_KEY, prefixed_proto(callbacks_pb2.Registration))
+OUTBOX = RecordType("callback_outbox", TEXT_KEY, prefixed_proto(pb.Outbox), is_finished=never)  # by business
+PAGE = RecordType("callback_page", TEXT_KEY, prefixed_proto(pb.QueuePage), is_finished=never)  # by Queue.key_of
+MARK = RecordType("callback_mark", TEXT_KEY, prefixed_proto(pb.LogMark), is_finished=never)  # by MARK_KEY
+SWITCH = RecordType("callback_switch", TEXT_KEY, prefixed_proto(pb.AddressSwitch))  # by address_key
+REGISTRATION = RecordType("callback_registration", NUMBER_KEY, prefixed_proto(pb.Registration))
 # by payment ID
-VERDICT = RecordType("callback_verdict", BYTES_KEY, prefixed_proto(callbacks_pb2.Verdict), is_finished=always)
-SALTS = RecordType("callback_salts", TEXT_KEY, prefixed_proto(callbacks_pb2.SigningSalts))  # by business
+VERDICT = RecordType("callback_verdict", BYTES_KEY, prefixed_proto(pb.Verdict), is_finished=always)
+SALTS = RecordType("callback_salts", TEXT_KEY, prefixed_proto(pb.SigningSalts))  # by business
 MARK_KEY = "log"
 
 
@@ -80,19 +82,14 @@ def is_switched_off(store: LedgerStore, business: str, url: str) -> bool:
     return SWITCH.read_or_empty(store, address_key(business, url)).is_off
 
 
-MERCHANTS = {int(AccountKind.TILL): "till", int(AccountKind.PAYBILL): "paybill"}
-RETURNS = (PaymentKind.REVERSAL, PaymentKind.REFUND)  # a shop would mistake its own returned money for a sale
-ONE_URL_FOR_BOTH = "must differ from the confirmation URL while validation is on"
-
-
 class Registrations:
     def __init__(self, view: LedgerView, keys: Keys) -> None:
         self._store, self._keys = view.store, keys
         # each account's registration, with its log position
-        self._newest: dict[int, tuple[int, Registration | None]] = {}
+        self._newest: dict[int, tuple[int, pb.Registration | None]] = {}
         self._versions = (-1, -1)
 
-    def of(self, account: int, position: int = 0) -> Registration | None:
+    def of(self, account: int, position: int = 0) -> pb.Registration | None:
         """Return the registration in force at a log position, or now for 0.
 
         It is cached, as every shop payment reads it.
@@ -106,13 +103,13 @@ class Registrations:
         since, registration = self._newest[account]
         return self._earlier(account, position) if 0 < position < since else registration
 
-    def _earlier(self, account: int, position: int) -> Registration | None:
+    def _earlier(self, account: int, position: int) -> pb.Registration | None:
         versions = REGISTRATION.versions(self._store, account, limit=1)
         while versions and versions[0].position > position:
             versions = REGISTRATION.versions(self._store, account, versions[0].version, 1)
         return self._if_of_owner(versions[0]) if versions else None
 
-    def _if_of_owner(self, record: RecordVersion[Registration]) -> Registration | None:
+    def _if_of_owner(self, record: RecordVersion[pb.Registration]) -> pb.Registration | None:
         """Return the registration, or None if its account has since moved to another business."""
         registration = record.value
         owned = self._keys.business_account(int(record.key))
@@ -122,16 +119,14 @@ class Registrations:
         return registration
 
 
-def has_one_url(registration: Registration) -> bool:
-    """Return whether validation and confirmation share a URL, in which case a receiver would book each payment
-    twice.
-    """
+def has_one_url(registration: pb.Registration) -> bool:
+    """Return whether validation and confirmation share a URL, so that a receiver would book each payment twice."""
     return bool(registration.validation_url) and registration.validation_url == registration.confirmation_url
 
 
-def incoming_between(view: LedgerView, payer_account: int, payee_account: int) -> Incoming:
+def incoming_between(view: LedgerView, payer_account: int, payee_account: int) -> pb.Incoming:
     payer_name, payer = view.parties.shown(payer_account)
-    return Incoming(
+    return pb.Incoming(
         currency=view.tariffs.currency_of(view.store.columns.item(payee_account, Column.LEDGER)),
         account_key=MERCHANTS[view.parties.kind_of(payee_account)],
         short_code=view.parties.handle_of(payee_account, *MERCHANT_KEYS),
@@ -141,17 +136,10 @@ def incoming_between(view: LedgerView, payer_account: int, payee_account: int) -
     )
 
 
-# Derives a business's callback signing secrets from the PIN key, so that no log or backup contains one.
-#
-# A secret uses the PIN key that was in force when its salt was written, so rotating the PIN key changes no secret.
-
-_PURPOSE = b"kibubu: signs callbacks\0"  # No other use of the PIN key has this prefix.
-
-
 def signing_keys(view: LedgerView, business: str) -> dict[bytes, int]:
     """Return the active signing keys with their expiry times. The current key comes first, with 0 for no expiry."""
     versions = SALTS.versions(view.store, business, limit=2)
-    salts = versions[0].value if versions else callbacks_pb2.SigningSalts()
+    salts = versions[0].value if versions else pb.SigningSalts()
     current_ns, previous_ns, *_ = *(one.timestamp_ns for one in versions), 0, 0
     start = _PURPOSE + business.encode() + b"\0"
     ends_ns = {hmac.digest(view.key_ring.at(current_ns), start + salts.current, "sha256"): 0}
@@ -170,7 +158,7 @@ async def first_salts(store: LedgerStore, ring: KeyRing, business: str) -> list[
         return []
     if await asyncio.to_thread(_is_known, store, business) or SALTS.version(store, business):
         return []  # The record may have been written during the search.
-    return [SALTS.put(business, callbacks_pb2.SigningSalts())]
+    return [SALTS.put(business, pb.SigningSalts())]
 
 
 def _is_known(store: LedgerStore, business: str) -> bool:
@@ -178,15 +166,15 @@ def _is_known(store: LedgerStore, business: str) -> bool:
     return has_account or any(one.value.business == business for page in API_KEY.pages(store) for one in page)
 
 
-def signing_secrets(view: LedgerView, business: str) -> list[callbacks_pb2.SigningSecret]:
+def signing_secrets(view: LedgerView, business: str) -> list[pb.SigningSecret]:
     return [
-        callbacks_pb2.SigningSecret(secret="whsec_" + b64encode(key).decode(), expire_time_ns=end_ns)
+        pb.SigningSecret(secret="whsec_" + b64encode(key).decode(), expire_time_ns=end_ns)
         for key, end_ns in signing_keys(view, business).items()
     ]
 
 
-def next_salts(view: LedgerView, business: str, salt: bytes, overlap_s: int) -> callbacks_pb2.SigningSalts:
-    return callbacks_pb2.SigningSalts(
+def next_salts(view: LedgerView, business: str, salt: bytes, overlap_s: int) -> pb.SigningSalts:
+    return pb.SigningSalts(
         current=salt,
         previous=SALTS.read_or_empty(view.store, business).current,
         previous_expire_time_ns=view.time_ns() + overlap_s * NS if overlap_s else 0,

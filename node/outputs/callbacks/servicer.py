@@ -14,25 +14,13 @@ from typing import Any, NamedTuple
 
 from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.business.v1 import callbacks_pb2_grpc
-from kibubu.business.v1 import common_pb2 as common
-from kibubu.business.v1.common_pb2 import REASON_NOT_FOUND
+from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_INVALID, REASON_NOT_FOUND, REASON_WRONG_STATE
 from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ, Key, Right
 from kibubu.raft.v1 import raft_pb2
 
 from node.outputs.callbacks import limits, records
 from node.outputs.callbacks.dispatch import CallbackContext, Dispatcher
 from node.outputs.callbacks.limits import LIST_WALK_MAX, VERSIONS_SHOWN_MAX
-from node.outputs.callbacks.records import (
-    DELIVERY,
-    MERCHANTS,
-    ONE_URL_FOR_BOTH,
-    OUTBOX,
-    Registrations,
-    delivery_key,
-    has_one_url,
-    next_salts,
-    signing_secrets,
-)
 from node.service.api_keys.keys import BUSINESS_FORM, Keys
 from node.service.operations import parties
 from node.service.operations.personal_data import add_payer_name
@@ -44,6 +32,8 @@ from node.service.rpc.guard import Guard
 from node.service.rpc.raft_waits import ReadBarrier
 from node.service.rpc.roles import STAFF
 from node.storage.books.ledger_store import LedgerStore
+
+_MOVES_MONEY = (RIGHT_COLLECT, RIGHT_PAY_OUT)  # The secret can forge callbacks, so the right to read is not enough.
 
 
 class DeliveryHistory:
@@ -60,17 +50,15 @@ class DeliveryHistory:
 
     def attempts(self, number: int) -> list[pb.Attempt]:
         """Return the delivery's attempts, newest first."""
-        versions = DELIVERY.versions(self._store, delivery_key(self._business, number), limit=VERSIONS_SHOWN_MAX)
-        deliveries = (version.value for version in versions)
+        key = records.delivery_key(self._business, number)
+        deliveries = (one.value for one in records.DELIVERY.versions(self._store, key, limit=VERSIONS_SHOWN_MAX))
         return list({one.attempts: one.last_attempt for one in deliveries if one.attempts}.values())
 
     def page(
         self, wanted: pb.ListDeliveriesRequest | pb.ResendDeliveriesRequest, size: int
     ) -> tuple[list[pb.Delivery], int]:
-        """Return a page of deliveries, oldest first, and the number after which the next page starts, or 0 at the
-        end.
-        """
-        last = OUTBOX.read_or_empty(self._store, self._business).deliveries
+        """Return a page of deliveries, oldest first, and the number after which the next starts, or 0 at the end."""
+        last = records.OUTBOX.read_or_empty(self._store, self._business).deliveries
         numbers = range(wanted.after_number + 1, last + 1)
         first = bisect_left(numbers, wanted.since_time_ns, key=lambda number: self._read(number).queue_time_ns)
         found, number = [], last
@@ -84,7 +72,7 @@ class DeliveryHistory:
 
     def newest(self, size: int, before: int) -> tuple[list[pb.Delivery], int]:
         """Return the latest deliveries below a number, or of all if it is 0, and the number for the next page."""
-        last = OUTBOX.read_or_empty(self._store, self._business).deliveries
+        last = records.OUTBOX.read_or_empty(self._store, self._business).deliveries
         last = min(last, before - 1) if before else last
         numbers = range(last, max(last - LIST_WALK_MAX, 0), -1)
         found = list(islice(filter(self._is_visible, map(self._read, numbers)), size))
@@ -92,13 +80,10 @@ class DeliveryHistory:
         return found, oldest if oldest > 1 else 0
 
     def _read(self, number: int) -> pb.Delivery:
-        return DELIVERY.read_or_empty(self._store, delivery_key(self._business, number))
+        return records.DELIVERY.read_or_empty(self._store, records.delivery_key(self._business, number))
 
     def _is_visible(self, delivery: pb.Delivery) -> bool:
         return self._key is None or delivery.key_id == self._key.key_id or delivery.account_number in self._accounts
-
-
-_MOVES_MONEY = (RIGHT_COLLECT, RIGHT_PAY_OUT)  # The secret can forge callbacks, so the right to read is not enough.
 
 
 class _Caller(NamedTuple):
@@ -109,8 +94,8 @@ class _Caller(NamedTuple):
 
 class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
     def __init__(
-        self, shared: CallbackContext, keys: Keys, registrations: Registrations, barrier: ReadBarrier, guard: Guard,
-        dispatch: Callable[[], Dispatcher],
+        self, shared: CallbackContext, keys: Keys, registrations: records.Registrations, barrier: ReadBarrier,
+        guard: Guard, dispatch: Callable[[], Dispatcher],
     ) -> None:  # fmt: skip
         self._view, self._store, self._admission = shared.view, shared.view.store, shared.admission
         self._keys, self._registrations = keys, registrations
@@ -148,7 +133,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
             if request.HasField("number"):
                 deliveries = [self._history(caller).one(request.number)]
                 if obstacle := self._obstacle(caller, deliveries[0]):
-                    raise RefusedError(common.REASON_WRONG_STATE, "number", obstacle)
+                    raise RefusedError(REASON_WRONG_STATE, "number", obstacle)
             else:
                 deliveries, response.next_after_number = await long_read(
                     self._store, self._history(caller).page, request, limits.LIST_WALK_MAX
@@ -166,7 +151,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
         async with self._answering(response := pb.SwitchAddressOnResponse(), context):
             caller = self._caller(request, context, *_MOVES_MONEY)
             if not records.SWITCH.version(self._store, records.address_key(caller.business, request.url)):
-                raise RefusedError(common.REASON_NOT_FOUND, "url", "this URL has never been switched off")
+                raise RefusedError(REASON_NOT_FOUND, "url", "this URL has never been switched off")
             if commands := self._switching_on(caller, request.url):
                 await self._admission.submit(commands=commands)
         return response
@@ -181,8 +166,8 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
             _check_registration(registration)
             registration.DiscardUnknownFields()
             has_validation = self._has_validation(request.account_number)
-            if has_validation and has_one_url(registration):
-                raise RefusedError(common.REASON_INVALID, "validation_url", ONE_URL_FOR_BOTH)
+            if has_validation and records.has_one_url(registration):
+                raise RefusedError(REASON_INVALID, "validation_url", records.ONE_URL_FOR_BOTH)
             registration.business, registration.is_validation_off = caller.business, has_validation is False
             commands = self._switching_on(caller, registration.confirmation_url)
             if registration != self._registrations.of(request.account_number):  # Some clients register at every start.
@@ -205,7 +190,8 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
         self, request: pb.GetSigningSecretsRequest, context: Any
     ) -> pb.GetSigningSecretsResponse:
         async with self._answering(response := pb.GetSigningSecretsResponse(), context):
-            response.secrets.extend(signing_secrets(self._view, self._caller(request, context, *_MOVES_MONEY).business))
+            caller = self._caller(request, context, *_MOVES_MONEY)
+            response.secrets.extend(records.signing_secrets(self._view, caller.business))
         return response
 
     async def ChangeSigningSecret(
@@ -217,10 +203,10 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
             _check_at_most("overlap_s", overlap_s, limits.OVERLAP_S_MAX)
             # The ledger applies an ID once, so a retry does not rotate the secret twice.
             request_id = _request_id(caller, request)
-            salts = next_salts(self._view, caller.business, request_id, overlap_s)
+            salts = records.next_salts(self._view, caller.business, request_id, overlap_s)
             command = records.SALTS.put(caller.business, salts, request_id=request_id, author=caller.author)
             await self._admission.submit(commands=[command])
-            response.secrets.extend(signing_secrets(self._view, caller.business))
+            response.secrets.extend(records.signing_secrets(self._view, caller.business))
         return response
 
     @asynccontextmanager
@@ -236,9 +222,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
         """Identify the caller as staff acting for a business, or by an API key, which needs one of the `rights`."""
         if request.business and role_of(context.auth_context()) in ("operator", *STAFF):
             if not BUSINESS_FORM.fullmatch(request.business):
-                raise RefusedError(
-                    common.REASON_INVALID, "business", "must be 2 to 32 lowercase letters, digits and hyphens"
-                )
+                raise RefusedError(REASON_INVALID, "business", "must be 2 to 32 lowercase letters, digits and hyphens")
             return _Caller(request.business, person_of(context.auth_context()))
         key = parties.key_of(self._keys, request.credential)
         if rights:
@@ -259,9 +243,9 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
     def _check_account(self, caller: _Caller, account: int) -> None:
         is_bound = caller.key is None or parties.own_account(caller.key, account) is not None
         if not is_bound or self._keys.business_of(account) != caller.business:
-            raise RefusedError(common.REASON_FORBIDDEN, "account", "must be one of the caller's own accounts")
-        if self._view.parties.kind_of(account) not in MERCHANTS:
-            raise RefusedError(common.REASON_INVALID, "account", "must be a till or paybill")
+            raise RefusedError(REASON_FORBIDDEN, "account", "must be one of the caller's own accounts")
+        if self._view.parties.kind_of(account) not in records.MERCHANTS:
+            raise RefusedError(REASON_INVALID, "account", "must be a till or paybill")
 
     def _obstacle(self, caller: _Caller, delivery: pb.Delivery) -> str:
         """Return why the delivery cannot be resent, or "" if it can."""
@@ -303,4 +287,4 @@ def _check_registration(registration: pb.Registration) -> None:
 
 def _check_at_most(field: str, value: int, maximum: int, unit: str = "") -> None:
     if value > maximum:
-        raise RefusedError(common.REASON_INVALID, field, f"must be at most {maximum}{unit}")
+        raise RefusedError(REASON_INVALID, field, f"must be at most {maximum}{unit}")

@@ -38,7 +38,7 @@ from node.storage.books.selections import OFFSET_MASK, Payments
 _CHANGES = frozenset({"set_name", "set_flags", "change_flags", "add_handle"})
 
 
-def add_screening(screening: feed_pb2.Screening, store: LedgerStore, opened: OpenBatch) -> None:
+def _add_screening(screening: feed_pb2.Screening, store: LedgerStore, opened: OpenBatch) -> None:
     if opened.entry.commands:
         commands = raft_pb2.Commands.FromString(opened.entry.commands).commands[:]
         commands = [one for one in commands if one.put_document.kind in ("", CUSTOMER.name, NAMED.name)]
@@ -97,7 +97,7 @@ class FeedReader:
             if batch.entry:
                 opened = open_batch(batch)
                 if screening and not page.offset:
-                    add_screening(page.content.screening, self._store, opened)
+                    _add_screening(page.content.screening, self._store, opened)
                 builder.choose(opened, payments=payments, transfers=transfers, notices=notices)
             if not builder.room:
                 break  # This entry may have more events, so the next page starts within it.
@@ -140,10 +140,9 @@ class _PageBuilder:
         base += len(ends)
         for number in self._take(base, len(batch.expired)) if payments else ():
             self._add(self._single.ending(opened, base + number, batch.expired[number], None, self._shard))
+        base += len(batch.expired)
         if notices and self.room:
-            for event in self._single.notices(
-                opened, base + len(batch.expired), page.offset, all_brief=self._all_brief
-            ):
+            for event in self._single.notices(opened, base, page.offset, all_brief=self._all_brief):
                 self._events.append(_item(event))
                 page.offset, self.room = event.offset + 1, self.room - 1
                 if not self.room:
@@ -216,11 +215,8 @@ class _PageBuilder:
             self._add(self._single.ending(self._opened[position], offsets.item(at), originals.item(at), end))
         if len(firsts := firsts[is_ordinary]):
             columns = PaymentColumns(self._view, payments.only(is_ordinary))
-            event = (
-                columns.brief()
-                if self._all_brief
-                else columns.full(ends.outcomes[chains[is_ordinary[payments.owners]]])
-            )
+            end_legs = chains[is_ordinary[payments.owners]]
+            event = columns.brief() if self._all_brief else columns.full(ends.outcomes[end_legs])
             is_posted = ends.records["flags"][firsts] & layout.POST
             event["state"] = np.where(is_posted, feed_pb2.PAYMENT_STATE_RELEASED, feed_pb2.PAYMENT_STATE_CANCELLED)
             self._add_all(

@@ -31,29 +31,34 @@ from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 from node.storage.books.ledger_store import LedgerStore
 
-# Stores the progress of one shard of the SMS outbox as successive versions of a record.
-#
-# The record contains message IDs, but no phone numbers or message text. A version holds only the changes, so a message
-# that is unsent for a day is not rewritten every second. Once the changes outweigh the unsent messages, the full state
-# is written again, and readers need not look further back.
-
-# Leases (outbox_lease.py) and progress share this stored name. Their keys tell them apart.
+# Leases and progress share this stored name. Their keys tell them apart.
 SMS_OUTBOX = RecordType("outbox", TEXT_KEY, BYTES)
 PROGRESS_KEY = "progress-1"  # the number is the format version
 IDS_IN_VERSION_MAX = 700  # per list, so that a version fits in one record
 _VERSION_WEIGHT = 20  # reading a version costs about as much as reading this many IDs
 _VERSIONS_IN_READ = 32
+_LEASE_KEY = "holder"  # The record's body is the holder's ID in hex, or empty if the lease was released.
+_LEASES_MAX = sum(range(OUTBOX_SHARDS_MAX + 1))  # all shards of every possible shard count
+_TEXT_ID = re.compile(r"[0-9]{1,15}\.[0-9]{1,7}\.[a-z_]{1,12}")
+Holders = Mapping[Shard, bytes]  # the holder of each shard that was ever held; empty if released
 
 
 class _Change(msgspec.Struct, frozen=True, array_like=True):
     position: int
     offset: int
-    begins_anew: bool
+    is_full_state: bool
     added: list[str]
     ended: list[str]
 
 
 class StoredProgress:
+    """Stores the progress of one shard of the SMS outbox as successive versions of a record.
+
+    The record contains message IDs, but no phone numbers or message text. A version holds only the changes, so a
+    message that is unsent for a day is not rewritten every second. Once the changes outweigh the unsent messages, the
+    full state is written again, and readers need not look further back.
+    """
+
     def __init__(self, store: LedgerStore, shard: Shard = WHOLE) -> None:
         self._store, self.key = store, shard.key(PROGRESS_KEY)
         self._version = self._weight = 0
@@ -74,17 +79,17 @@ class StoredProgress:
             return []
         added, ended = list(waiting - self._waiting), list(self._waiting - waiting)
         changes = len(added) + len(ended)
-        begins_anew = changes >= len(waiting) or self._weight + changes > 2 * len(waiting)
-        if begins_anew:
+        is_full_state = changes >= len(waiting) or self._weight + changes > 2 * len(waiting)
+        if is_full_state:
             added, ended = list(waiting), []
         starts = range(0, max(len(added), len(ended), 1), IDS_IN_VERSION_MAX)
         parts = [slice(start, start + IDS_IN_VERSION_MAX) for start in starts]
-        versions = [_Change(*place, begins_anew and not part.start, added[part], ended[part]) for part in parts]
+        versions = [_Change(*place, is_full_state and not part.start, added[part], ended[part]) for part in parts]
         return [msgspec.json.encode(one) for one in versions]
 
     def _catch_up(self) -> None:
         for version, change in reversed(self._unread()):
-            if change.begins_anew:
+            if change.is_full_state:
                 self._waiting, self._weight = set(), 0
             self._waiting.update(change.added)
             self._waiting.difference_update(change.ended)
@@ -92,22 +97,14 @@ class StoredProgress:
             self._version, self._place = version, (change.position, change.offset)
 
     def _unread(self) -> list[tuple[int, _Change]]:
-        """Return the versions that have not been read yet, newest first, going back no further than the last full
-        state.
-        """
+        """Return the unread versions, newest first, going back no further than the last full state."""
         unread: list[tuple[int, _Change]] = []
         while page := SMS_OUTBOX.versions(self._store, self.key, unread[-1][0] if unread else 0, _VERSIONS_IN_READ):
             for record in page:
-                if record.version <= self._version or (unread and unread[-1][1].begins_anew):
+                if record.version <= self._version or (unread and unread[-1][1].is_full_state):
                     return unread
                 unread.append((record.version, msgspec.json.decode(record.body, type=_Change)))
         return unread
-
-
-KEY = "holder"  # The record's body is the holder's ID in hex, or empty if the lease was released.
-_LEASES_MAX = sum(range(OUTBOX_SHARDS_MAX + 1))  # all shards of every possible shard count
-_TEXT_ID = re.compile(r"[0-9]{1,15}\.[0-9]{1,7}\.[a-z_]{1,12}")
-Holders = Mapping[Shard, bytes]  # the holder of each shard that was ever held; empty if released
 
 
 class OutboxServicer(Servicer, feed_pb2_grpc.OutboxServiceServicer):
@@ -118,14 +115,14 @@ class OutboxServicer(Servicer, feed_pb2_grpc.OutboxServiceServicer):
         self._store, self._admission, self._barrier, self._guard = store, admission, barrier, guard
         self._monotonic = monotonic
         self._progress: dict[Shard, StoredProgress] = {}
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._writing: asyncio.Task[Any] | None = None
         self._term, self._shares = 0, ShardBalancer(monotonic())
         self._sequences: dict[Shard, int] = {}
 
     @leader_only
     async def HoldLease(self, request: HoldLeaseRequest, context: Any) -> HoldLeaseResponse:
-        async with self._turn:
+        async with self._lock:
             _check(request)
             shard = shard_of(request.shard)
             if self._writing is not None:
@@ -154,16 +151,16 @@ class OutboxServicer(Servicer, feed_pb2_grpc.OutboxServiceServicer):
         if holders.get(shard) == caller:
             if request.sequence < self._sequences.get(shard, 0):
                 raise NotAppliedError("a later HoldLease call has superseded this one; nothing was applied")
-            self._add_news(transaction, request, shard)
+            self._add_changes(transaction, request, shard)
         elif request.takes and self._shares.may_take(caller, shard, holders, now_s, has_begun=request.has_begun):
-            transaction.overwrite(SMS_OUTBOX, shard.key(KEY), caller)
+            transaction.overwrite(SMS_OUTBOX, shard.key(_LEASE_KEY), caller)
         else:
             return HoldLeaseResponse(holder_name=leases[shard].author if holders.get(shard) else "")
         if request.takes:
             # End the leases of other shard counts. Their holders must not renew, because their files are now out of
             # date.
             for other in (one for one, holder in holders.items() if holder and one.count != shard.count):
-                transaction.overwrite(SMS_OUTBOX, other.key(KEY), b"")
+                transaction.overwrite(SMS_OUTBOX, other.key(_LEASE_KEY), b"")
         self._shares.renew(shard, now_s)
         self._sequences[shard] = 0 if request.takes else request.sequence
         await self._write(transaction)
@@ -182,7 +179,7 @@ class OutboxServicer(Servicer, feed_pb2_grpc.OutboxServiceServicer):
     def _leases(self) -> dict[Shard, RecordVersion[bytes]]:
         """Return the lease record of every shard that was ever held. Lease keys sort before progress keys."""
         records = SMS_OUTBOX.page(self._store, limit=_LEASES_MAX)
-        return {Shard.of_key(one.key): one for one in records if one.key.startswith(KEY)}
+        return {Shard.of_key(one.key): one for one in records if one.key.startswith(_LEASE_KEY)}
 
     def _progress_of(self, shard: Shard) -> StoredProgress:
         return self._progress.setdefault(shard, StoredProgress(self._store, shard))
@@ -197,13 +194,13 @@ class OutboxServicer(Servicer, feed_pb2_grpc.OutboxServiceServicer):
             if (progress := StoredProgress(self._store, shard).read()) is not None and progress.next_position >= first
         ]
 
-    def _add_news(self, transaction: Transaction, request: HoldLeaseRequest, shard: Shard) -> None:
+    def _add_changes(self, transaction: Transaction, request: HoldLeaseRequest, shard: Shard) -> None:
         if request.HasField("progress"):
             stored = self._progress_of(shard)
             for body in stored.versions_for(request.progress):
                 transaction.append(SMS_OUTBOX, stored.key, body)
         if request.gives_up:
-            transaction.overwrite(SMS_OUTBOX, shard.key(KEY), b"")
+            transaction.overwrite(SMS_OUTBOX, shard.key(_LEASE_KEY), b"")
 
     async def _write(self, transaction: Transaction) -> None:
         if not (commands := transaction.commands()):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
@@ -14,9 +15,15 @@ from node.payments.kinds import KINDS
 from node.service.limits import OUTBOX_SHARDS_MAX
 from node.service.rpc.errors import InvalidRequestError
 
+
+def table_of(numbers: Iterable[int]) -> Records:
+    """Return a look-up table that is true for these 16-bit numbers."""
+    return np.isin(np.arange(1 << 16), [*numbers])
+
+
 # Indexed by kind. The other records are PIN checks for a balance enquiry or an account change, and move no money.
-_IS_A_PAYMENT = np.isin(np.arange(1 << 16), list(KINDS))
-_ENDS_ABROAD = np.isin(np.arange(1 << 16), [kind for kind, terms in KINDS.items() if terms.ends_abroad])
+_IS_A_PAYMENT = table_of(KINDS)
+_ENDS_ABROAD = table_of(kind for kind, terms in KINDS.items() if terms.ends_abroad)
 
 
 @dataclass(frozen=True, slots=True, order=True)

@@ -1,6 +1,9 @@
 """Builds feed events record by record: refusals, retries, notifications, and whatever else is not ordinary.
 
-It also computes how much of the daily limit a payer had left just after a past event.
+Notifications are the events that are not payments, such as a request to pay, a changed PIN, a blocked account, a
+disputed reversal or an operator's manual debit.
+
+This module also computes how much of the daily limit a payer had left just after a past event.
 """
 
 from __future__ import annotations
@@ -32,7 +35,7 @@ from node.service.accounts.customer_records import ANSWER
 from node.service.accounts.sub_accounts import owner_of
 from node.service.limits import EXPORT_PAGE_BYTES_MAX, FEED_WALK_MAX
 from node.service.payments import manual_debits, waits
-from node.service.payments.history import id_of
+from node.service.payments.history import id_of, payment_id_of
 from node.service.payments.manual_debits import ManualDebit, debits_in
 from node.service.payments.parties import outside_party
 from node.service.payments.stops import number_of
@@ -49,12 +52,11 @@ from node.storage.books.personal_data import CONVERTERS
 from node.storage.books.replies import NOT_APPLIED, stored_payment, stored_transfer
 from node.storage.books.selections import ids_of, transfers_in
 
-# Builds the feed events that are not payments.
-#
-# Examples are a request to pay, a changed PIN, a blocked account, a disputed reversal and an operator's manual debit.
-
 TEXT_COPY = RecordType("text_copy", TEXT_KEY, BYTES)  # empty; the key is the SMS message's ID, position.offset.party
 Notice = StoredPayment | ManualDebit | feed_pb2.Event
+_COUNTED = COUNTED_CODES | {TransferCode.PAYEE_FEE}
+_PAID = (feed_pb2.PAYMENT_STATE_DONE, feed_pb2.PAYMENT_STATE_HELD, feed_pb2.PAYMENT_STATE_RELEASED)
+_ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 
 
 def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView, *, all_brief: bool = False) -> Iterator[Notice]:
@@ -80,13 +82,16 @@ def _of_commands(opened: OpenBatch, store: LedgerStore, view: LedgerView, all_br
             put = command.put_document
             put.body = store.personal.body(kind, put.key, put.body, position)
         notice = _notice(command, view, by_owner=command.request_id in by_pin)
-        if notice is not None:
-            remembered = store.remembered(command.request_id)
-            outcome = remembered.outcome if remembered is not None else None
-            if outcome is not None and (outcome.position, outcome.status) == (position, CommandStatus.OK):
-                yield notice
+        if notice is not None and took_effect(store, command, opened):
+            yield notice
     if section.audit:
         yield from debits_in(store, opened)
+
+
+def took_effect(store: LedgerStore, command: raft_pb2.Command, opened: OpenBatch) -> bool:
+    """Return whether the ledger accepted the command in this entry. It did not if the command is a retry."""
+    first, position = store.remembered(command.request_id), opened.batch.position
+    return first is not None and (first.outcome.position, first.outcome.status) == (position, CommandStatus.OK)
 
 
 def _notice(command: raft_pb2.Command, view: LedgerView, *, by_owner: bool) -> Notice | None:
@@ -115,28 +120,11 @@ def _text_copy(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event:
 
 
 def _customer_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event | None:
-    notice = customer_notice(put, view)
-    if notice is None:
-        return None
-    # Older readers of the field `account` do not know these changes.
-    is_new_change = notice.change >= feed_pb2.ACCOUNT_CHANGE_REGISTERED
-    return feed_pb2.Event(customer=notice) if is_new_change else feed_pb2.Event(account=notice)
-
-
-def _account(number: int, change: feed_pb2.AccountChange.ValueType, view: LedgerView) -> feed_pb2.Event:
-    msisdn, language = view.parties.handle_of(number, "msisdn"), view.parties.language_of(number)
-    event = feed_pb2.AccountEvent(account_number=number, change=change, msisdn=msisdn, language=language)
-    if msisdn and (currency := BY_NUMBER.get(int(view.store.columns[number, Column.LEDGER]))):
-        event.currency = currency.letters
-    return feed_pb2.Event(account=event)
-
-
-def customer_notice(put: raft_pb2.PutDocument, view: LedgerView) -> feed_pb2.AccountEvent | None:
     """Return the account event that a `customer_answer` record contains, or None."""
     notice = ANSWER.decode(put.body).notice
     if notice is None:
         return None
-    return feed_pb2.AccountEvent(
+    event = feed_pb2.AccountEvent(
         account_number=notice.account,
         change=feed_pb2.AccountChange.ValueType(notice.change),
         # Use the account's current number, because an earlier number may now belong to somebody else.
@@ -145,6 +133,17 @@ def customer_notice(put: raft_pb2.PutDocument, view: LedgerView) -> feed_pb2.Acc
         due_time_ns=notice.due_time_ns,
         currency=notice.currency,
     )
+    # Older readers of the field `account` do not know these changes.
+    is_new_change = event.change >= feed_pb2.ACCOUNT_CHANGE_REGISTERED
+    return feed_pb2.Event(customer=event) if is_new_change else feed_pb2.Event(account=event)
+
+
+def _account(number: int, change: feed_pb2.AccountChange.ValueType, view: LedgerView) -> feed_pb2.Event:
+    msisdn, language = view.parties.handle_of(number, "msisdn"), view.parties.language_of(number)
+    event = feed_pb2.AccountEvent(account_number=number, change=change, msisdn=msisdn, language=language)
+    if msisdn and (currency := BY_NUMBER.get(int(view.store.columns[number, Column.LEDGER]))):
+        event.currency = currency.letters
+    return feed_pb2.Event(account=event)
 
 
 _NOTIFICATIONS = {
@@ -159,23 +158,18 @@ _OF_TRANSFERS = [(int(code), build) for one in PRODUCTS.values() for code, build
 _RANKS = {name: one.rank for name, one in _NOTIFICATIONS.items()}
 
 
-# Computes how much of the daily limit a payer had left just after a past event.
-#
-# The account's row holds the current figure, so the payments made since the event are added back.
-
-_COUNTED = COUNTED_CODES | {TransferCode.PAYEE_FEE}
-_PAID = (feed_pb2.PAYMENT_STATE_DONE, feed_pb2.PAYMENT_STATE_HELD, feed_pb2.PAYMENT_STATE_RELEASED)
-
-
 def add_remaining_limit(store: LedgerStore, event: feed_pb2.Event) -> None:
     if (payment := event.payment).state in _PAID:
-        left_minor = can_send_minor(store, payment.payer_account, event.position, event.timestamp_ns)
+        left_minor = _can_send_minor(store, payment.payer_account, event.position, event.timestamp_ns)
         if left_minor is not None:
             payment.payer_can_send_today_minor = left_minor
 
 
-def can_send_minor(store: LedgerStore, account: int, position: int, timestamp_ns: int) -> int | None:
-    """Return the payer's remaining daily limit after the event, or None if it is unlimited or no longer known."""
+def _can_send_minor(store: LedgerStore, account: int, position: int, timestamp_ns: int) -> int | None:
+    """Return the payer's remaining daily limit after the event, or None if it is unlimited or no longer known.
+
+    The account's row holds the current figure, so the payments made since the event are added back.
+    """
     if not store.columns.item(account, usage.TIER) & usage.TIER_MASK:
         return None
     # The tiers cache the last day that was queried, and the ledger relies on that being today, so use a copy.
@@ -207,9 +201,6 @@ def _counted_since(store: LedgerStore, account: int, newest: int, position: int)
         if int(record["debit_account"]) == account and not flags & TransferFlag.POST and code in _COUNTED:
             sum_minor += int(record["amount_minor"])
     return None
-
-
-_ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 
 
 def ends_in(opened: OpenBatch) -> Int64s:
@@ -248,8 +239,7 @@ class SingleEvents:
     def payment(self, opened: OpenBatch, offset: int) -> feed_pb2.Event:
         stored = stored_payment(opened, offset)
         event = self._payment(stored)
-        number = int(stored.record["id_hi"]) << 64 | int(stored.record["id_lo"])
-        if self._store.payment_reference(number) != reference_of(stored.position, offset):
+        if self._store.payment_reference(id_of(stored)) != reference_of(stored.position, offset):
             event.outcome.duplicate = True
         event.state = _state_of(event.outcome, stored)
         for transfer, leg in zip(stored.transfers, stored.legs, strict=True):
@@ -309,7 +299,7 @@ class SingleEvents:
             if offset < first:
                 continue
             event = _event(opened.batch, offset)
-            if isinstance(notice, manual_debits.ManualDebit):
+            if isinstance(notice, ManualDebit):
                 event.manual_debit.CopyFrom(manual_debits.event_of(self._view, notice))
             elif isinstance(notice, StoredPayment):
                 event.dispute.CopyFrom(self._payment(notice))
@@ -323,8 +313,7 @@ class SingleEvents:
 
     def _held_payment(self, pending: StoredTransfer) -> StoredPayment | None:
         """Return the payment whose first leg is this transfer, or None if there is no such payment."""
-        record = pending.record
-        number = int(record["group_id_hi"]) << 64 | int(record["group_id_lo"])
+        number = payment_id_of(pending)
         stored = self._store.lookup_payment(number) if number else None
         if stored is None or stored.position != pending.position:
             return None
@@ -345,9 +334,8 @@ class SingleEvents:
         payer, payee = int(stored.record["payer_account"]), int(stored.record["payee_account"])
         terms = KINDS.get(int(stored.record["kind"]))
         if terms is not None and terms.ends_abroad and len(stored.transfers):
-            payee = int(
-                stored.transfers["credit_account"][-1]
-            )  # The record names only the account through which the money left the country.
+            # The record names only the account through which the money left the country.
+            payee = int(stored.transfers["credit_account"][-1])
             found.outcome.payee_name = self._view.parties.name_of(payee)
         got = stored.transfers[stored.transfers["credit_account"] == payee]
         is_return = int(stored.record["kind"]) in (PaymentKind.REVERSAL, PaymentKind.REFUND)

@@ -20,6 +20,7 @@ from node.ledger.history import Int64s, Profile
 from node.ledger.records import OFFSET_BITS, Records
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
 from node.ledger.tiers import NS
+from node.outputs.feed.shards import table_of
 from node.payments.kinds import KINDS, Agent, Signer, terms_of
 from node.payments.pin_kernels import PIN_TRIES_MAX
 from node.payments.prices import TAX_MARK
@@ -37,6 +38,18 @@ from node.storage.books.selections import OFFSET_MASK, Payments, Transfers, ids_
 _NO_ID = bytes(16)
 _NUMBERS = ("debit_account", "credit_account", "amount_minor", "reference", "timeout_s", "ledger", "code", "flags")
 _BALANCES = ("debit_balance_minor", "debit_available_minor", "credit_balance_minor", "credit_available_minor")
+_IS_ORDINARY_KIND = table_of(
+    kind for kind, one in KINDS.items() if not (one.reference_is_payment or one.ends_abroad or one.has_outside_party)
+)
+_IS_PLAIN_KIND = table_of(
+    kind for kind, one in KINDS.items() if one.code is not OWN_MOVE and kind != PaymentKind.PAY_REQUEST
+)
+_IS_ORDINARY_STATUS = table_of(
+    (PaymentStatus.OK, PaymentStatus.PROVIDER_HAS_NOT_ANSWERED, PaymentStatus.MAY_STILL_BE_STOPPED)
+)
+_PAYEE_MAY_PAY = table_of((PaymentKind.PAY_BILL, PaymentKind.PAY_TILL, PaymentKind.PAY_REQUEST))
+_HAS_AN_AGENT = table_of(kind for kind, terms in KINDS.items() if terms.agent is not Agent.NEITHER)
+_NOBODY, _MSISDN = Profile("", ()), ("msisdn",)
 
 
 def are_ordinary_transfers(outcomes: Records) -> Records:
@@ -80,25 +93,6 @@ def _fill_ends(store: LedgerStore, transfers: Transfers) -> None:
     is_whole = (own_minor == 0) & (records["flags"][ends] & layout.POST != 0)
     records["amount_minor"][ends] = np.where(is_whole, pending.records["amount_minor"], own_minor)
     transfers.payment_kinds[ends] = pending.payment_kinds
-
-
-def _table(numbers: Any) -> Records:
-    """Return a look-up table that is true for these 16-bit numbers."""
-    return np.isin(np.arange(1 << 16), [*numbers])
-
-
-_IS_ORDINARY_KIND = _table(
-    kind for kind, one in KINDS.items() if not (one.reference_is_payment or one.ends_abroad or one.has_outside_party)
-)
-_IS_PLAIN_KIND = _table(
-    kind for kind, one in KINDS.items() if one.code is not OWN_MOVE and kind != PaymentKind.PAY_REQUEST
-)
-_IS_ORDINARY_STATUS = _table(
-    (PaymentStatus.OK, PaymentStatus.PROVIDER_HAS_NOT_ANSWERED, PaymentStatus.MAY_STILL_BE_STOPPED)
-)
-_PAYEE_MAY_PAY = _table((PaymentKind.PAY_BILL, PaymentKind.PAY_TILL, PaymentKind.PAY_REQUEST))
-_HAS_AN_AGENT = _table(kind for kind, terms in KINDS.items() if terms.agent is not Agent.NEITHER)
-_NOBODY, _MSISDN = Profile("", ()), ("msisdn",)
 
 
 def are_ordinary_payments(store: LedgerStore, payments: Payments) -> Records:
