@@ -7,20 +7,10 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any, NamedTuple
 
-from kibubu.audit.v1 import audit_pb2_grpc
-from kibubu.config.v1 import config_pb2_grpc
-from kibubu.feed.v1 import feed_pb2_grpc
-from kibubu.ledger.v1 import ledger_pb2_grpc
-from kibubu.payments.v1 import payments_pb2_grpc
-from kibubu.review.v1 import review_pb2_grpc
-from kibubu.screens.v1 import screens_pb2_grpc
-from kibubu.staff.v1 import staff_pb2_grpc
-
-from node.business_wiring import BusinessApi
+from node.business_wiring import BusinessApi, add_servicers
 from node.consensus.contract import Consensus
 from node.installed import APPROVAL_POLICIES, PRODUCTS
 from node.jobs import personal_data
-from node.jobs.personal_data import PersonalDataJob
 from node.jobs.rules import RulesRunner
 from node.outputs.audit_servicer import AuditServicer
 from node.outputs.feed.events import FeedReader
@@ -36,7 +26,6 @@ from node.service.fraud.rules import rules_in_force
 from node.service.fraud.thresholds import thresholds_in_force
 from node.service.payments import reported, stops
 from node.service.payments.pipeline import PaymentPipeline
-from node.service.payments.stops import StopWindowJob
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
 from node.service.rpc.edge_limits import EdgeLimiter
@@ -112,7 +101,7 @@ class Services:
         # The feed gets its own view, because it is read from other threads.
         self._reader = FeedReader(store, LedgerView(store, around.tariffs, around.pin_key, time_ns))
         self.feed = FeedServicer(store, self._reader, around.applied, consensus, guard)
-        self.jobs, self._personal_data = view.cached(Jobs), PersonalDataJob(store, admission)
+        self.jobs, self._personal_data = view.cached(Jobs), personal_data.PersonalDataJob(store, admission)
         self.rules = RulesRunner(consensus, store, admission, around.rules_known, lambda: view.pin_key)
         self.collectors: list[Any] = [self.jobs, self._personal_data]
         for product in PRODUCTS.values():
@@ -123,22 +112,20 @@ class Services:
         view, pipeline, transfers, thresholds = self.view, self.pipeline, self.transfers, self._thresholds
         store, time_ns, tariffs, pin_key = view.store, view.time_ns, self._around.tariffs, self._around.pin_key
         usual = admission, barrier, guard = self.admission, self._barrier, self.guard
-        ledger = LedgerServicer(store, *usual, pin_key, transfers, time_ns, self.reports)
-        ledger_pb2_grpc.add_LedgerServiceServicer_to_server(ledger, server)
-        payments = PaymentsServicer(view, pipeline, barrier, guard, admission, pin_key)
-        payments_pb2_grpc.add_PaymentsServiceServicer_to_server(payments, server)
-        self.business.add_to(server)
-        screens_pb2_grpc.add_ScreenReadsServiceServicer_to_server(self.screen_reads, server)
         held, verdicts = ReviewQueue(store, tariffs, thresholds), Verdicts(store, admission, thresholds)
-        review = ReviewServicer(held, *usual, view, pipeline, verdicts, Labels(store, held))
-        review_pb2_grpc.add_ReviewServiceServicer_to_server(review, server)
-        configuration = ConfigServicer(store, *usual, tariffs, time_ns, self._config.fraud_rules, APPROVAL_POLICIES)
-        config_pb2_grpc.add_ConfigServiceServicer_to_server(configuration, server)
-        feed_pb2_grpc.add_FeedServiceServicer_to_server(self.feed, server)
-        staff = StaffServicer(store, *usual, transfers, self._reader, time_ns)
-        staff_pb2_grpc.add_StaffServiceServicer_to_server(staff, server)
-        audit_pb2_grpc.add_AuditServiceServicer_to_server(AuditServicer(store, barrier, guard, self.reports), server)
-        feed_pb2_grpc.add_OutboxServiceServicer_to_server(OutboxServicer(store, *usual), server)
+        ledger = LedgerServicer(store, *usual, pin_key, transfers, time_ns, self.reports)
+        add_servicers(server, ledger, PaymentsServicer(view, pipeline, barrier, guard, admission, pin_key))
+        self.business.add_to(server)
+        add_servicers(
+            server,
+            self.screen_reads,
+            ReviewServicer(held, *usual, view, pipeline, verdicts, Labels(store, held)),
+            ConfigServicer(store, *usual, tariffs, time_ns, self._config.fraud_rules, APPROVAL_POLICIES),
+            self.feed,
+            StaffServicer(store, *usual, transfers, self._reader, time_ns),
+            AuditServicer(store, barrier, guard, self.reports),
+            OutboxServicer(store, *usual),
+        )
 
     def runners(self) -> list[Coroutine[Any, Any, None]]:
         """Return the background work. The caller must stop the node if any of it raises an exception."""
@@ -147,7 +134,7 @@ class Services:
         jobs: dict[str, Callable[[], Job | None]] = {
             "personal-data": lambda: Job(self._personal_data.poll, personal_data.POLL_S),
             "reported-recipients": lambda: Job(lambda: self._reported.catch_up(around.time_ns()), reported.POLL_S),
-            "stop-windows": lambda: Job(StopWindowJob(*usual, around.time_ns).poll, stops.POLL_S),
+            "stop-windows": lambda: Job(stops.StopWindowJob(*usual, around.time_ns).poll, stops.POLL_S),
         }
         for product in PRODUCTS.values():
             jobs |= {name: partial(one, parts, around.consensus, self._config) for name, one in product.jobs.items()}

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Coroutine
 from typing import Any
-
-from kibubu.business.v1 import accounts_pb2_grpc, keys_pb2_grpc, operations_pb2_grpc
 
 from node.installed import PRODUCTS
 from node.outputs.callbacks.wiring import Callbacks
@@ -25,6 +24,13 @@ from node.service.rpc.raft_waits import ReadBarrier
 from node.service.supervision import Jobs
 from node.servicers.api_keys import CredentialsServicer, KeysServicer
 from node.servicers.business_accounts import AccountsServicer
+
+
+def add_servicers(server: Any, *servicers: object) -> None:
+    """Register each servicer with the function that gRPC has generated beside its base class."""
+    for servicer in servicers:
+        base = next(one for one in type(servicer).__mro__ if one.__module__.endswith("_pb2_grpc"))
+        getattr(sys.modules[base.__module__], f"add_{base.__name__}_to_server")(servicer, server)
 
 
 class BusinessApi:
@@ -51,11 +57,8 @@ class BusinessApi:
         pipeline.payee_check = self.callbacks.validations
 
     def add_to(self, server: Any) -> None:
-        self.callbacks.add_to(server)
-        operations_pb2_grpc.add_OperationsServiceServicer_to_server(self.servicer, server)
-        accounts_pb2_grpc.add_AccountsServiceServicer_to_server(self.accounts, server)
-        keys_pb2_grpc.add_CredentialsServiceServicer_to_server(self._credentials, server)
-        keys_pb2_grpc.add_KeysServiceServicer_to_server(self._key_changes, server)
+        add_servicers(server, self.callbacks.courier, self.callbacks.servicer)
+        add_servicers(server, self.servicer, self.accounts, self._credentials, self._key_changes)
         for add_to_server, servicer in self.servicers.items():
             add_to_server(servicer, server)
 

@@ -63,9 +63,7 @@ class SettingsCollector:
 
     def collect(self) -> Iterable[Metric]:
         differs = GaugeMetricFamily(
-            "kibubu_setting_differs",
-            "1 if a peer has a different value for this setting",
-            labels=["setting", "peer"],
+            "kibubu_setting_differs", "1 if a peer has a different value for this setting", labels=["setting", "peer"]
         )
         for (name, peer), is_different in self._settings.compared().items():
             differs.add_metric([name, peer], float(is_different))

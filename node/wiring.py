@@ -6,14 +6,13 @@ import asyncio
 import logging
 import signal
 import sys
-from collections.abc import Callable
-from typing import Any, cast
+from functools import partial
+from typing import cast
 
 import grpc
 import uvloop
-from grpc_health.v1 import health, health_pb2, health_pb2_grpc
-from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
-from kibubu.admin.v1 import admin_pb2_grpc
+from grpc_health.v1 import health, health_pb2
+from grpc_reflection.v1alpha import reflection
 from prometheus_client import GC_COLLECTOR, PLATFORM_COLLECTOR, PROCESS_COLLECTOR, CollectorRegistry, Gauge
 
 from kibubu_client.tls_source import source_of
@@ -27,6 +26,7 @@ from kibubu_shared.process.settings import host_and_port
 from kibubu_shared.process.start import MetricsPage, serve_metrics
 from kibubu_shared.process.tuning import freeze_startup_objects
 from node.assembly import Services, Surroundings
+from node.business_wiring import add_servicers
 from node.consensus.engine import EXIT_FATAL
 from node.consensus.handshake import PeerSettings
 from node.consensus.interfaces import FatalRaftError
@@ -38,20 +38,12 @@ from node.ledger.ruleset import UnknownRulesError
 from node.ledger.statuses import TransferCode
 from node.payments.tariffs import TariffError
 from node.replica import build_engine, die
-from node.service import background
+from node.service import background, limits
 from node.service.config import NodeConfig, erasure_lists
 from node.service.fraud.client import FraudClient
-from node.service.fraud.thresholds import Thresholds, thresholds_in_force
-from node.service.limits import (
-    FEED_FOLLOWERS_MAX,
-    HELD_ENDING_S,
-    QUEUED_PAYMENTS_MAX,
-    QUEUED_TRANSFERS_MAX,
-)
-from node.service.payments.pipeline import PaymentPipeline, PaymentsHealth
-from node.service.rpc.admission import Admission
+from node.service.fraud.thresholds import thresholds_in_force
+from node.service.payments.pipeline import PaymentsHealth
 from node.service.rpc.auth import STREAMS_SERVICE, RoleChecks, load_server_credentials, server_options
-from node.service.rpc.guard import Guard
 from node.service.rpc.metrics import EngineCollector, NodeMetrics, RateMeter, StorageCollector
 from node.service.rpc.raft_waits import AppliedSignal, transfer_leadership
 from node.service.rpc.roles import ROLES_BY_SERVICE
@@ -59,7 +51,6 @@ from node.service.settings.key_checks import KeyFile, MasterKeyCheck, PinKeyChec
 from node.service.settings.key_files import KeyFileError, hsm_of, note_master_key, read_master_keys
 from node.service.settings.revoked_certificates import RefusedCertificates
 from node.service.settings.tariffs import TariffsInForce
-from node.service.transfers.pipeline import TransferPipeline
 from node.servicers.admin import AdminServicer
 from node.setting_digests import PIN_KEY, SettingsCollector, settings_of
 from node.storage.books.day_backfill import BYTES_PER_S, PASS_S_MIN, DayBackfill
@@ -80,21 +71,12 @@ _RATE_SAMPLE_S = 1.0
 _SWITCH_INTERVAL_S = 0.001  # The Raft thread and the event loop often pass the GIL to each other.
 
 
-def build_fraud_client(
-    config: NodeConfig, metrics: NodeMetrics, thresholds: Callable[[], Thresholds]
-) -> FraudClient | None:
-    """Return the fraud sidecar's client, or None if none is configured. Payments then record that scoring was off."""
-    if not config.fraud_address:
-        return None
-    tls = config.tls
-    return FraudClient(config.fraud_address, tls.ca, tls.cert, tls.key, config.fraud_deadline_ms, metrics, thresholds)
-
-
 class Node:
     """A running ledger node, which owns the store, the Raft engine, the gRPC services and the background jobs."""
 
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
+        self._die = partial(die, config)
         self._pin_key = KeyFile(config.pin_key_file, self._announce_key, hsm_of(config.hsm))
         master_keys = read_master_keys(config.master_key_file, hsm_of(config.hsm))
         files = load_tariffs(config.tariff_path)
@@ -154,9 +136,6 @@ class Node:
         self._master_key.check()
         self._applied.notify()
 
-    def _die(self, error: BaseException) -> None:
-        die(self._config, error)
-
     def _leader_address(self) -> str:
         return self._config.api_address_of(self._engine.status().leader_id)
 
@@ -165,26 +144,21 @@ class Node:
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stopping.set)
         Reloader(tls=self._tls, pin=self._pin_key).start(self._registry)
-        server, fraud = self._build_server()
+        config, fraud = self._config, self._fraud_client()
+        server = self._build_server(fraud)
         self._engine.start()
         await server.start()
-        _log.info(
-            "node %s of cluster %s is serving on %s",
-            self._config.node_id,
-            self._config.cluster_id,
-            self._config.api_address,
-        )
-        bytes_per_s = max(self._config.scrub_mib_per_s, 1e-6) * (1 << 20)
-        scrubbers = (self._scrubber, self._archiver.scrubber) if self._config.scrub_mib_per_s else ()
-        scrubs = [ScrubThread(one, bytes_per_s, self._config.scrub_pass_s_min, self._die) for one in scrubbers]
-        for scrub in scrubs:
-            scrub.start()
+        _log.info("node %s of cluster %s is serving on %s", config.node_id, config.cluster_id, config.api_address)
+        bytes_per_s = max(config.scrub_mib_per_s, 1e-6) * (1 << 20)
+        scrubbers = (self._scrubber, self._archiver.scrubber) if config.scrub_mib_per_s else ()
+        scrubs = [ScrubThread(one, bytes_per_s, config.scrub_pass_s_min, self._die) for one in scrubbers]
         days = DayBackfill(self._store, lambda: self._engine.status().room == "ok")
         days_thread = ScrubThread(days, BYTES_PER_S, PASS_S_MIN, self._die)
-        days_thread.start()
+        for thread in (*scrubs, days_thread):
+            thread.start()
         expiry = Expiry(self._engine, lambda: self._store.next_expiry_ns, self._engine.time_ns)
-        tasks = [background.start(work, self._die) for work in (self._watch(), expiry.run(), *self._runners)]
-        tasks.append(background.start(self._archiver.run(), self._die))
+        runners = self._watch(), expiry.run(), *self._runners, self._archiver.run()
+        tasks = [background.start(runner, self._die) for runner in runners]
         if fraud is not None:
             tasks.append(asyncio.create_task(fraud.keep_connected()))
         await self._stopping.wait()
@@ -208,13 +182,12 @@ class Node:
         await asyncio.to_thread(self._snapshots.close)
         await asyncio.to_thread(self._store.close)
 
-    def _build_server(self) -> tuple[grpc.aio.Server, FraudClient | None]:
-        config, metrics, time_ns = self._config, self._metrics, self._engine.time_ns
-        engine, store = self._engine, self._store
-        fraud = build_fraud_client(config, metrics, thresholds_in_force(store))
+    def _build_server(self, fraud: FraudClient | None) -> grpc.aio.Server:
+        config, engine, store = self._config, self._engine, self._store
         around = Surroundings(
-            store, engine, time_ns, self._tariffs, self._pin_key, metrics, fraud, self._applied, self._leader_address,
-            lambda: self._room.shortage, engine.rules_known, lambda: self._all_have(MASTER_KEY_SETTING), self._die,
+            store, engine, engine.time_ns, self._tariffs, self._pin_key, self._metrics, fraud, self._applied,
+            self._leader_address, lambda: self._room.shortage, engine.rules_known,
+            lambda: self._all_have(MASTER_KEY_SETTING), self._die,
         )  # fmt: skip
         self._services = services = Services(config, around)
         guard, admission, pipeline = services.guard, services.admission, services.pipeline
@@ -222,15 +195,30 @@ class Node:
         is_withdrawn, distrusts = RefusedCertificates(store), self._tls.distrusts
         checked = RoleChecks(server, lambda caller: is_withdrawn(caller) or distrusts(caller), services.edges)
         services.add_to(checked)
-        self._collect(admission, services.transfers, pipeline)
-        look = PaymentsHealth(guard.is_ready, self._room, pipeline, self._tariffs, fraud, time_ns)
-        self._add_operations(checked, guard, admission, look)
-        self._listen(server)
+        self._collect(services)
+        payments = PaymentsHealth(guard.is_ready, self._room, pipeline, self._tariffs, fraud, engine.time_ns)
+        self._admin = AdminServicer(
+            config, engine, store, guard, self._rate, lambda: admission.queue_length, self._scrubber, self._journal,
+            payments, lambda: self._room.free.disk, self._settings.own, services.reports, self._archiver, services.jobs,
+        )  # fmt: skip
+        reflector = reflection.aio.ReflectionServicer((*ROLES_BY_SERVICE, STREAMS_SERVICE))
+        add_servicers(checked, self._admin, self._health, reflector)
+        credentials = load_server_credentials(config.tls.ca, config.tls.cert, config.tls.key)
+        if server.add_secure_port(config.api_address, credentials) == 0:
+            raise OSError(f"listen.api: cannot listen on {config.api_address}")
         pin_key = PinKeyRunner(
             engine, store, admission, self._key_watch, self._all_have_the_key, lambda: pipeline.processor.pin_was_right
         )
         self._runners = [pin_key.run(), *services.runners()]
-        return server, fraud
+        return server
+
+    def _fraud_client(self) -> FraudClient | None:
+        """Return the fraud sidecar's client, or None if there is none. Payments then record that scoring was off."""
+        address, deadline_ms, tls = self._config.fraud_address, self._config.fraud_deadline_ms, self._config.tls
+        thresholds = thresholds_in_force(self._store)
+        if not address:
+            return None
+        return FraudClient(address, tls.ca, tls.cert, tls.key, deadline_ms, self._metrics, thresholds)
 
     def _announce_key(self) -> None:
         self._settings.own[PIN_KEY] = self._key_watch.own
@@ -243,56 +231,31 @@ class Node:
         peers = [peer.node_id for peer in self._config.peers]
         return self._engine.rules_known() > 0 and self._settings.all_have(setting, peers)
 
-    def _collect(self, admission: Admission, transfers: TransferPipeline, pipeline: PaymentPipeline) -> None:
+    def _collect(self, services: Services) -> None:
         """Register the collectors whose metrics are read at each Prometheus scrape."""
+        engine, store = self._engine, self._store
 
         def queues() -> dict[str, tuple[int, int]]:
-            return admission.queues | {
-                "scoring": (transfers.queue_length, QUEUED_TRANSFERS_MAX),
-                "payments": (pipeline.queue_length, QUEUED_PAYMENTS_MAX),
-                "feed": (self._services.feed.followers, FEED_FOLLOWERS_MAX),
+            return services.admission.queues | {
+                "scoring": (services.transfers.queue_length, limits.QUEUED_TRANSFERS_MAX),
+                "payments": (services.pipeline.queue_length, limits.QUEUED_PAYMENTS_MAX),
+                "feed": (services.feed.followers, limits.FEED_FOLLOWERS_MAX),
             }
 
         def held() -> tuple[int, int]:
-            ending_by_ns = self._engine.time_ns() + HELD_ENDING_S * 1_000_000_000
-            return self._store.count_held((TransferCode.PRINCIPAL,), ending_by_ns)
+            return store.count_held((TransferCode.PRINCIPAL,), engine.time_ns() + limits.HELD_ENDING_S * 1_000_000_000)
 
-        for collector in self._services.collectors:
+        storage, settings = StorageCollector(self._room, self._config.data_dir), SettingsCollector(self._settings)
+        ledger = EngineCollector(
+            engine.status,
+            engine.clock_ahead_s,
+            lambda: store.transfers_by_kind_and_outcome,
+            lambda: store.accounts_total,
+            queues,
+            held,
+        )
+        for collector in (*services.collectors, storage, self._key_watch, self._archiver, settings, ledger):
             self._registry.register(collector)
-        self._registry.register(StorageCollector(self._room, self._config.data_dir))
-        self._registry.register(self._key_watch)
-        self._registry.register(self._archiver)
-        self._registry.register(SettingsCollector(self._settings))
-        self._registry.register(
-            EngineCollector(
-                self._engine.status,
-                self._engine.clock_ahead_s,
-                lambda: self._store.transfers_by_kind_and_outcome,
-                lambda: self._store.accounts_total,
-                queues,
-                held,
-            )
-        )
-
-    def _add_operations(self, services: Any, guard: Guard, admission: Admission, payments: Callable[[], str]) -> None:
-        """Add the services for operating a node: administration, health checks and reflection."""
-        config = self._config
-        self._admin = AdminServicer(
-            config, self._engine, self._store, guard, self._rate, lambda: admission.queue_length, self._scrubber,
-            self._journal, payments, lambda: self._room.free.disk, self._settings.own, self._services.reports,
-            self._archiver, self._services.jobs,
-        )  # fmt: skip
-        admin_pb2_grpc.add_AdminServiceServicer_to_server(self._admin, services)
-        health_pb2_grpc.add_HealthServicer_to_server(self._health, services)
-        reflection_pb2_grpc.add_ServerReflectionServicer_to_server(
-            reflection.aio.ReflectionServicer((*ROLES_BY_SERVICE, STREAMS_SERVICE)), services
-        )
-
-    def _listen(self, server: grpc.aio.Server) -> None:
-        config = self._config
-        credentials = load_server_credentials(config.tls.ca, config.tls.cert, config.tls.key)
-        if server.add_secure_port(config.api_address, credentials) == 0:
-            raise OSError(f"listen.api: cannot listen on {config.api_address}")
 
     async def _watch(self) -> None:
         """Update the transfer rate and the health status once a second.

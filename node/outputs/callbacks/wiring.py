@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any
 
-from kibubu.business.v1 import callbacks_pb2_grpc
 from kibubu.business.v1.operations_pb2 import Operation
 
 from node.outputs.callbacks.causes import Causes
@@ -40,10 +38,6 @@ class Callbacks:
         self.validations = Validations(shared, registrations, barrier, guard, self.dispatch)
         self.courier = CourierServicer(shared, guard, self.dispatch, self.validations)
         self.servicer = CallbacksServicer(shared, keys, registrations, barrier, guard, self.dispatch)
-
-    def add_to(self, server: Any) -> None:
-        callbacks_pb2_grpc.add_CourierServiceServicer_to_server(self.courier, server)
-        callbacks_pb2_grpc.add_CallbacksServiceServicer_to_server(self.servicer, server)
 
     def dispatch(self) -> Dispatcher:
         """Return the current term's dispatcher.
