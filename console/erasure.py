@@ -53,7 +53,7 @@ class Erasures:
         """
         with self._index.writing() as db:
             listed = db.execute(tables.erasures.select()).all()
-        applied = {(row["account"], row["place"]) for row in self._records.rows(erased_accounts.select())}
+        applied = {(row["account"], row["place"]) for row in self._records.mappings(erased_accounts.select())}
         if new := [row for row in listed if (row.account, row.place) not in applied]:
             for row in new:
                 self._erase(row.account)

@@ -37,7 +37,7 @@ class PendingUploads:
 
     def find(self, person: str, key: str) -> PendingUpload | None:
         own = sa.select(_c.name, _c.content, _c.form).where(_c.key == key, _c.person == person, ~self._is_expired())
-        return next((PendingUpload(*row.values()) for row in self._records.rows(own)), None)
+        return next((PendingUpload(*row.values()) for row in self._records.mappings(own)), None)
 
     def _is_expired(self) -> sa.ColumnElement[bool]:
         return _c.time_ns <= self._time_ns() - int(UPLOAD_KEPT_S * 10**9)

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import secrets
 from pathlib import Path
-from typing import Any
 
 import sqlalchemy as sa
 
@@ -34,12 +33,7 @@ class Records(Database):
             self.close()
             raise
 
-    def scalar(self, query: sa.Executable) -> Any:
-        """Return the first value of a query's first row, or None."""
-        with self.reading() as db:
-            return db.scalar(query)
-
-    def rows(self, query: sa.Executable) -> list[sa.RowMapping]:
+    def mappings(self, query: sa.Executable) -> list[sa.RowMapping]:
         with self.reading() as db:
             return list(db.execute(query).mappings())
 

@@ -120,7 +120,7 @@ class Factors:
         return hashlib.blake2b(salt, key=self._records.secret, digest_size=32).digest()
 
     def _row(self, member: Member) -> sa.RowMapping | None:
-        return next(iter(self._records.rows(factors.select().where(_of(member)))), None)
+        return next(iter(self._records.mappings(factors.select().where(_of(member)))), None)
 
 
 def _of(member: Member) -> sa.ColumnElement[bool]:

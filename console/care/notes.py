@@ -61,4 +61,4 @@ def _page(
     query = account_notes.select().where(wanted).order_by(_c.number.desc() if newest_first else _c.number)
     if after := paging.position(ctx, name):
         query = query.where(_c.number < after if newest_first else _c.number > after)
-    return paging.by_key(ctx.parts.records.rows(query.limit(size + 1)), lambda row: row["number"], name, size)
+    return paging.by_key(ctx.parts.records.mappings(query.limit(size + 1)), lambda row: row["number"], name, size)

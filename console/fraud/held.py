@@ -45,7 +45,7 @@ _WAITING = "/waiting-payments"
 
 
 def _case_owners(ctx: RequestContext, payment_ids: Iterable[bytes]) -> dict[bytes, str]:
-    rows = ctx.parts.records.rows(fraud_cases.select().where(_c.payment_id.in_([*payment_ids])))
+    rows = ctx.parts.records.mappings(fraud_cases.select().where(_c.payment_id.in_([*payment_ids])))
     return {row["payment_id"]: row["analyst"] for row in rows}
 
 

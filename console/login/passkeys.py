@@ -27,7 +27,7 @@ _UNREADABLE = (WebAuthnException, ValueError, TypeError, LookupError, AttributeE
 
 
 def own(ctx: RequestContext) -> list[sa.RowMapping]:
-    return ctx.parts.records.rows(passkeys.select().where(passkeys.c.name == ctx.login.name))
+    return ctx.parts.records.mappings(passkeys.select().where(passkeys.c.name == ctx.login.name))
 
 
 def options_to_make(ctx: RequestContext) -> str:

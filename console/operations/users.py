@@ -95,7 +95,7 @@ def _is_pending(ctx: RequestContext) -> sa.ColumnElement[bool]:
 def _recent_requests(ctx: RequestContext, business: str) -> list[sa.RowMapping]:
     """Return the requests that could still be pending, with the pending ones first. An empty `business` means all."""
     query = user_requests.select().where(_is_recent(ctx)).order_by(_c.status != REQUEST_PENDING, _c.time_ns.desc())
-    return ctx.parts.records.rows(query.where(_c.business == business) if business else query)
+    return ctx.parts.records.mappings(query.where(_c.business == business) if business else query)
 
 
 def may_approve(ctx: RequestContext, request: sa.RowMapping) -> bool:

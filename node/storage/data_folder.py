@@ -9,7 +9,7 @@ The folder contains:
 - `new-cluster`: a marker that this node belongs to a cluster that is being created.
 - `restoring/`: a backup that is being restored. It is renamed to `snapshots/` once it is complete.
 - `damaged`: why the data must be set aside at the next start.
-- `differs`: why the node stays down until an operator has investigated (see divergence.py).
+- `differs`: why the node stays down until an operator has investigated (see damage.py).
 
 A node that finds neither a journal nor `new-cluster` has lost its disk. It joins as a non-voter until it has caught up.
 `kibubu up` writes `new-cluster` only when it creates a cluster, and a restored backup includes its own. On an

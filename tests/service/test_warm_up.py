@@ -33,13 +33,13 @@ import sys
 from pathlib import Path
 from numba.core.registry import CPUDispatcher
 from node.ledger import features, kernel, overlay, row_kernels, scoring, tables, usage
-from node.payments import pin_tries
+from node.payments import pin_kernels
 from node.storage.books import id_kernels
 from node.warm_up import warm_up
 from tests.service.test_warm_up import work
 
 def loaded():
-    modules = (features, kernel, overlay, row_kernels, scoring, tables, usage, pin_tries, id_kernels)
+    modules = (features, kernel, overlay, row_kernels, scoring, tables, usage, pin_kernels, id_kernels)
     kernels = (value for module in modules for value in vars(module).values())
     return {value.py_func.__qualname__: len(value.signatures) for value in kernels if isinstance(value, CPUDispatcher)}
 

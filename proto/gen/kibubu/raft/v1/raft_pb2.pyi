@@ -110,7 +110,7 @@ Global___Group: _TypeAlias = Group  # noqa: Y015
 
 @_typing.final
 class AuditRecord(_message.Message):
-    """What one person wrote into this entry (node/outputs/audit). Each list holds pairs of offsets: the first, and one
+    """What one person wrote into this entry (see the audit log). Each list holds pairs of offsets: the first, and one
     past the last.
     """
 
