@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from hashlib import sha256
 from pathlib import Path
@@ -16,15 +16,9 @@ import tomli_w
 from cluster.profile.files import STANDARD_MENU, link_profile, profile_of_home
 from cluster.profile.reading import ProfileError
 from cluster.setup.demo import is_kenya, local_phone
+from kibubu_shared.admin.access import certificates
 from kibubu_shared.admin.access.certificate_authority import CertificateError
-from kibubu_shared.admin.access.certificates import (
-    ensure_certificates,
-    ensure_index_key,
-    ensure_master_key,
-    ensure_pin_key,
-    ensure_session_key,
-    tls_paths,
-)
+from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
 from kibubu_shared.admin.access.key_wrapping import HSM_FILE, read_hsm_settings
 from kibubu_shared.admin.atomic_file import atomic_path
 from kibubu_shared.admin.layout import (
@@ -49,14 +43,30 @@ from kibubu_shared.process.key_formats import MASTER_KEY_SETTING
 from kibubu_shared.process.saved_text import text_of
 from kibubu_shared.process.settings import host_and_port
 
-# Writes a local cluster's configuration files without losing the user's edits.
-#
-# The folder `generated` holds the checksum of what was last written to each file. A file with other content has been
-# edited. It stays, and the generated text goes beside it as NAME.new.
+_LEDGERS = ("raft", "ledger", "snapshots")  # The folders of node/storage/data_folder.py. An empty disk has lost+found.
+FRAUD_DEADLINE_MS = 250  # Generous, because all processes of a local cluster share one machine.
+SERVICE_CODE = "*384*100#"
+CUSTOMER_CARE = "234"
+# Local gateways have no secret, because the edge serves only its own machine. Load tests use few phones.
+_GATEWAYS = ("africastalking", "safaricom", "hubtel", "arkesel", "nalo", "mtn", "infobip", "airtel", "korba", "smpp")
+_GATEWAY_STEPS_PER_SECOND_MAX = 100_000  # High enough that benchmarks never reach it.
+_HANDSET_STEPS_PER_MINUTE_MAX = 100_000
+_CHECKPOINT_INTERVAL_S = 5.0
+CERTIFIED = [
+    *(("node", node_id) for node_id in NODE_IDS), ("fraud", FRAUD), ("edge", EDGE), ("operator", OPERATOR),
+    ("prometheus", PROMETHEUS), ("outbox", SMS), ("review", REVIEW),
+]  # fmt: skip
+NEW_CLUSTER = "new-cluster"  # The marker file that node/storage/data_folder.py looks for.
+WATCHING_FILE = "watching.toml"
+PROMETHEUS_SOURCES = Path(__file__).resolve().parents[1] / "prometheus"
 
 
 def write_config(layout: Layout, name: str, text: str, say: Say = lambda _: None) -> bool:
-    """Write a service's configuration unless the user has edited it. Return whether the file changed."""
+    """Write a service's configuration unless the user has edited it. Return whether the file changed.
+
+    The folder `generated` holds the checksum of what was last written to each file. A file with other content has been
+    edited. It stays, and the generated text goes beside it as NAME.new.
+    """
     file, new = layout.config_file(name), text.encode()
     record, offered = layout.home / "generated" / name, file.with_name(f"{file.name}.new")
     old = file.read_bytes() if file.exists() else None
@@ -110,9 +120,6 @@ def _write(path: Path, content: bytes) -> None:
             partial.write_bytes(content)
 
 
-_LEDGERS = ("raft", "ledger", "snapshots")  # The folders of node/storage/data_folder.py. An empty disk has lost+found.
-
-
 def ensure_local_pin_key(layout: Layout) -> None:
     """Create the PIN key if it is missing.
 
@@ -125,7 +132,7 @@ def ensure_local_pin_key(layout: Layout) -> None:
             f"are kept. If none is left, make another: (umask 277; head -c 32 /dev/urandom > {path}); "
             "then each customer needs a new PIN"
         )
-    ensure_pin_key(path)
+    certificates.ensure_pin_key(path)
 
 
 def ensure_local_master_key(layout: Layout) -> None:
@@ -140,7 +147,7 @@ def ensure_local_master_key(layout: Layout) -> None:
             "your copy of the keys. A new master key cannot decrypt that data, so none was created. If no "
             "copy is left, see docs/operate/encryption.md"
         )
-    ensure_master_key(path)
+    certificates.ensure_master_key(path)
 
 
 def _may_be_encrypted(layout: Layout, node_id: str) -> bool:
@@ -163,23 +170,6 @@ def _has_ledger(layout: Layout, node_id: str) -> bool:
     return any((layout.data_dir(node_id) / name).exists() for name in _LEDGERS)
 
 
-FRAUD_DEADLINE_MS = 250  # Generous, because all processes of a local cluster share one machine.
-SERVICE_CODE = "*384*100#"
-CUSTOMER_CARE = "234"
-# Local gateways have no secret, because the edge serves only its own machine. Load tests use few phones.
-_GATEWAYS = ("africastalking", "safaricom", "hubtel", "arkesel", "nalo", "mtn", "infobip", "airtel", "korba", "smpp")
-_GATEWAY_STEPS_PER_SECOND_MAX = 100_000  # High enough that benchmarks never reach it.
-_HANDSET_STEPS_PER_MINUTE_MAX = 100_000
-_CHECKPOINT_INTERVAL_S = 5.0
-CERTIFIED = [
-    *(("node", node_id) for node_id in NODE_IDS), ("fraud", FRAUD), ("edge", EDGE), ("operator", OPERATOR),
-    ("prometheus", PROMETHEUS), ("outbox", SMS), ("review", REVIEW),
-]  # fmt: skip
-NEW_CLUSTER = "new-cluster"  # The marker file that node/storage/data_folder.py looks for.
-WATCHING_FILE = "watching.toml"
-PROMETHEUS_SOURCES = Path(__file__).resolve().parents[1] / "prometheus"
-
-
 def prepare(layout: Layout, say: Say = lambda _: None) -> None:
     """Create the folders, certificates, keys and configuration files. This is idempotent."""
     for folder in ("config", "data", "logs", "run"):
@@ -187,8 +177,8 @@ def prepare(layout: Layout, say: Say = lambda _: None) -> None:
     ensure_certificates(layout.certificates, CERTIFIED)
     ensure_local_pin_key(layout)
     ensure_local_master_key(layout)
-    ensure_session_key(layout.session_key_file)
-    ensure_index_key(layout.analysts_file.parent)
+    certificates.ensure_session_key(layout.session_key_file)
+    certificates.ensure_index_key(layout.analysts_file.parent)
     _mark_new_cluster(layout)
     texts = {node_id: node_config(layout, node_id) for node_id in NODE_IDS}
     texts |= {FRAUD: fraud_config(layout), EDGE: edge_config(layout), SMS: sms_config(layout)}
@@ -243,56 +233,70 @@ def watching_tables(layout: Layout) -> str:
     return f"\n{text_of(file.read_bytes())}\n" if file.exists() else ""
 
 
-def _quoted(value: str | Path) -> str:
-    """Return the value as a TOML basic string. JSON's escapes are a subset of TOML's."""
-    return json.dumps(str(value), ensure_ascii=False)
+def config_text(content: Mapping[str, Any]) -> str:
+    """Return TOML in the order given, with each value on one line, which tomli_w cannot do.
+
+    A dictionary becomes a table, whose name may have dots. An empty one is left out.
+    """
+    return "".join(
+        _table(name, value) if isinstance(value, dict) else f"{_pair(name, value)}\n" for name, value in content.items()
+    )
 
 
-def tls_table(layout: Layout, role: str, name: str, table: str = "tls") -> str:
-    paths = tls_paths(layout.certificates, role, name)
-    return f"[{table}]\nca = {_quoted(paths.ca)}\ncert = {_quoted(paths.cert)}\nkey = {_quoted(paths.key)}\n"
+def _table(name: str, values: Mapping[str, Any]) -> str:
+    return f"\n[{name}]\n" + "".join(f"{_pair(*one)}\n" for one in values.items()) if values else ""
 
 
-def _hsm_table(layout: Layout) -> str:
+def _pair(key: str, value: Any) -> str:
+    """Format a key and its value. JSON's strings, numbers, booleans and lists are valid TOML."""
+    if isinstance(value, dict):
+        return f"{key} = {{{', '.join(_pair(*one) for one in value.items())}}}"
+    return f"{key} = {json.dumps(value, ensure_ascii=False, default=str)}"
+
+
+def tls_settings(folder: Path, role: str, name: str) -> dict[str, Path]:
+    paths = tls_paths(folder, role, name)
+    return {"ca": paths.ca, "cert": paths.cert, "key": paths.key}
+
+
+def tls_table(layout: Layout, role: str, name: str) -> str:
+    return _table("tls", tls_settings(layout.certificates, role, name)).lstrip()
+
+
+def process_tables(layout: Layout, role: str, name: str, **listeners: str) -> dict[str, Any]:
+    """Return the tables [listen] and [tls], which every process with a certificate has."""
+    listen = listeners | {"metrics": layout.metrics_address(name)}
+    return {"listen": listen, "tls": tls_settings(layout.certificates, role, name)}
+
+
+def _hsm_settings(layout: Layout) -> dict[str, Any]:
     """Return the nodes' [hsm] table, from the home's hsm.toml if there is one."""
     if not (layout.home / HSM_FILE).exists():
-        return ""
+        return {}
     hsm = read_hsm_settings(layout.home)
-    values: dict[str, str | Path] = {"module": hsm.module, "token": hsm.token, "pin_file": hsm.pin_file}
-    values |= {f"environment.{name}": text for name, text in hsm.environment.items()}
-    return "\n[hsm]\n" + "".join(f"{key} = {_quoted(value)}\n" for key, value in values.items())
+    environment = {f"environment.{name}": text for name, text in hsm.environment.items()}
+    return {"module": hsm.module, "token": hsm.token, "pin_file": hsm.pin_file, **environment}
 
 
 def node_config(layout: Layout, node_id: str) -> str:
-    peers = "".join(
-        f"\n[[peers]]\nnode_id = {_quoted(peer)}\npeer_address = {_quoted(layout.peer_address(peer))}\n"
-        f"api_address = {_quoted(layout.api_address(peer))}\n"
+    content = {
+        "node_id": node_id,
+        "cluster_id": CLUSTER_ID,
+        "data_dir": layout.data_dir(node_id),
+        "master_key_file": layout.master_key_file,
+        **process_tables(layout, "node", node_id, api=layout.api_address(node_id), peer=layout.peer_address(node_id)),
+        "pin": {"key_file": layout.pin_key_file},
+        "hsm": _hsm_settings(layout),
+        "fraud": {"address": layout.fraud_address, "deadline_ms": FRAUD_DEADLINE_MS, "score_transfers": True},
+        "ledger": {"checkpoint_interval_s": _CHECKPOINT_INTERVAL_S},
+        "airtime": {"provider": "connectors"} if layout.has_simulator else {},
+    }
+    peers = (
+        {"node_id": peer, "peer_address": layout.peer_address(peer), "api_address": layout.api_address(peer)}
         for peer in NODE_IDS
         if peer != node_id
     )
-    airtime = '\n[airtime]\nprovider = "connectors"\n' if layout.has_simulator else ""
-    return f"""node_id = {_quoted(node_id)}
-cluster_id = {_quoted(CLUSTER_ID)}
-data_dir = {_quoted(layout.data_dir(node_id))}
-master_key_file = {_quoted(layout.master_key_file)}
-
-[listen]
-api = {_quoted(layout.api_address(node_id))}
-peer = {_quoted(layout.peer_address(node_id))}
-metrics = {_quoted(layout.metrics_address(node_id))}
-
-{tls_table(layout, "node", node_id)}
-[pin]
-key_file = {_quoted(layout.pin_key_file)}
-{_hsm_table(layout)}
-[fraud]
-address = {_quoted(layout.fraud_address)}
-deadline_ms = {FRAUD_DEADLINE_MS}
-score_transfers = true
-
-[ledger]
-checkpoint_interval_s = {_CHECKPOINT_INTERVAL_S}
-{airtime}{peers}"""
+    return config_text(content) + "".join(_table("[peers]", peer) for peer in peers)
 
 
 def write_fraud_config(layout: Layout) -> None:
@@ -301,93 +305,56 @@ def write_fraud_config(layout: Layout) -> None:
 
 def fraud_config(layout: Layout) -> str:
     model_dir = layout.own_fraud_model if layout.own_fraud_model.exists() else layout.fraud_model_dir
-    return f"""model_dir = {_quoted(model_dir)}
-
-[listen]
-grpc = {_quoted(layout.fraud_address)}
-metrics = {_quoted(layout.metrics_address(FRAUD))}
-
-{tls_table(layout, "fraud", FRAUD)}"""
+    return config_text({"model_dir": model_dir, **process_tables(layout, "fraud", FRAUD, grpc=layout.fraud_address)})
 
 
 def edge_config(layout: Layout) -> str:
-    nodes = ", ".join(_quoted(address) for address in layout.api_addresses)
     host = host_and_port(layout.edge_address)[0]
-    openness = "open = true" if host == LOOPBACK else f"allow = [{_quoted(host)}]"
-    rest = f"{openness}\nsteps_per_second_max = {_GATEWAY_STEPS_PER_SECOND_MAX}\n"
-    gateways = "\n".join(f"[gateways.{name}]\n{rest}" for name in _GATEWAYS)
-    return f"""nodes = [{nodes}]
-handset_steps_per_minute_max = {_HANDSET_STEPS_PER_MINUTE_MAX}
-
-[sessions]
-key_file = {_quoted(layout.session_key_file)}
-
-[listen]
-http = {_quoted(layout.edge_address)}
-metrics = {_quoted(layout.metrics_address(EDGE))}
-
-{tls_table(layout, "edge", EDGE)}
-[development]
-browser_phone = {"true" if host == LOOPBACK else "false"}
-sms_file = {_quoted(layout.sms_file)}
-{_demo_phones()}
-{gateways}"""
+    content = {
+        "nodes": layout.api_addresses,
+        "handset_steps_per_minute_max": _HANDSET_STEPS_PER_MINUTE_MAX,
+        "sessions": {"key_file": layout.session_key_file},
+        **process_tables(layout, "edge", EDGE, http=layout.edge_address),
+        "development": {"browser_phone": host == LOOPBACK, "sms_file": layout.sms_file},
+    }
+    openness: dict[str, object] = {"open": True} if host == LOOPBACK else {"allow": [host]}
+    gateway = openness | {"steps_per_second_max": _GATEWAY_STEPS_PER_SECOND_MAX}
+    return config_text(content) + _demo_phones() + config_text({f"gateways.{name}": gateway for name in _GATEWAYS})
 
 
 def sms_config(layout: Layout) -> str:
-    nodes = ", ".join(_quoted(address) for address in layout.api_addresses)
-    return f"""nodes = [{nodes}]
-book_file = {_quoted(layout.data_dir(SMS) / "outbox.sqlite")}
-start = "beginning"
-
-[gateway]
-kind = "file"
-file = {_quoted(layout.sms_file)}
-
-[listen]
-metrics = {_quoted(layout.metrics_address(SMS))}
-
-{tls_table(layout, "outbox", SMS)}"""
+    content = {
+        "nodes": layout.api_addresses,
+        "book_file": layout.data_dir(SMS) / "outbox.sqlite",
+        "start": "beginning",
+        "gateway": {"kind": "file", "file": layout.sms_file},
+    }
+    return config_text(content | process_tables(layout, "outbox", SMS))
 
 
 def review_config(layout: Layout) -> str:
-    nodes = ", ".join(_quoted(address) for address in layout.api_addresses)
-    watched = ", ".join(_quoted(layout.metrics_address(name)) for name in (*NODE_IDS, EDGE, API))
-    return f"""nodes = [{nodes}]
-analysts_file = {_quoted(layout.analysts_file)}
-people_file = {_quoted(layout.people_file)}
-authority_dir = {_quoted(layout.certificates)}
-data_dir = {_quoted(layout.data_dir(REVIEW))}
-
-[watch]
-metrics = [{watched}]
-outboxes = [{_quoted(layout.metrics_address(SMS))}]
-
-[restart]
-home = {_quoted(layout.home)}
-port_base = {layout.port_base}
-
-[listen]
-http = {_quoted(layout.review_address)}
-metrics = {_quoted(layout.metrics_address(REVIEW))}
-
-{tls_table(layout, "review", REVIEW)}"""
+    watched = [layout.metrics_address(name) for name in (*NODE_IDS, EDGE, API)]
+    content = {
+        "nodes": layout.api_addresses,
+        "analysts_file": layout.analysts_file,
+        "people_file": layout.people_file,
+        "authority_dir": layout.certificates,
+        "data_dir": layout.data_dir(REVIEW),
+        "watch": {"metrics": watched, "outboxes": [layout.metrics_address(SMS)]},
+        "restart": {"home": layout.home, "port_base": layout.port_base},
+    }
+    return config_text(content | process_tables(layout, "review", REVIEW, http=layout.review_address))
 
 
 def prometheus_config(layout: Layout) -> str:
-    template = (PROMETHEUS_SOURCES / "prometheus.yml.template").read_text(encoding="utf-8")
+    text = (PROMETHEUS_SOURCES / "prometheus.yml.template").read_text(encoding="utf-8")
     nodes = "".join(
         f"      - targets: [{json.dumps(layout.metrics_address(node_id))}]\n"
         f"        labels: {{node: {json.dumps(node_id)}}}\n"
         for node_id in NODE_IDS
     )
-    return (
-        template.replace("@RULES@", json.dumps(str(PROMETHEUS_SOURCES / "*.rules.yml")))
-        .replace("@NODES@\n", nodes)
-        .replace("@FRAUD@", json.dumps(layout.metrics_address(FRAUD)))
-        .replace("@EDGE@", json.dumps(layout.metrics_address(EDGE)))
-        .replace("@SMS@", json.dumps(layout.metrics_address(SMS)))
-        .replace("@REVIEW@", json.dumps(layout.metrics_address(REVIEW)))
-        .replace("@API@", json.dumps(layout.metrics_address(API)))
-        .replace("@PROMETHEUS@", json.dumps(layout.prometheus_address))
-    )
+    values = {name: layout.metrics_address(name) for name in (FRAUD, EDGE, SMS, REVIEW, API)}
+    values |= {PROMETHEUS: layout.prometheus_address, "rules": str(PROMETHEUS_SOURCES / "*.rules.yml")}
+    for name, value in values.items():
+        text = text.replace(f"@{name.upper()}@", json.dumps(value))
+    return text.replace("@NODES@\n", nodes)

@@ -86,17 +86,10 @@ MERCHANTS = (
     DemoAccount("Mama Mboga", "till", "123456", AccountKind.TILL, pin=DEMO_PIN, phone="254712000201"),
     DemoAccount("Kibubu Power", "paybill", "888880", AccountKind.PAYBILL, pin=DEMO_PIN, phone="254712000202"),
 )
+_AGENTS = (("Duka la Juma", "20001", "254712000101"), ("Kioski cha Amina", "20002", "254712000102"))
 AGENTS = tuple(
-    DemoAccount(
-        name,
-        "agent",
-        number,
-        AccountKind.AGENT,
-        pin=DEMO_PIN,
-        opening_minor=FLOAT_MINOR,
-        phone=f"2547120001{number[-2:]}",
-    )
-    for name, number in (("Duka la Juma", "20001"), ("Kioski cha Amina", "20002"))
+    DemoAccount(name, "agent", number, AccountKind.AGENT, pin=DEMO_PIN, opening_minor=FLOAT_MINOR, phone=phone)
+    for name, number, phone in _AGENTS
 )
 LENDER = DemoAccount("Kibubu Credit", "paybill", "777770", AccountKind.PAYBILL, opening_minor=50_000_000)
 

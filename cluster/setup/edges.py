@@ -9,17 +9,23 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from cluster.setup import sandbox
-from cluster.setup.config_files import configure, tls_table
+from cluster.setup.config_files import config_text, configure, process_tables, tls_settings
 from cluster.setup.demo import DEMO_PIN, local_phone
-from kibubu_shared.admin.access.certificates import TlsPaths, ensure_certificates, tls_paths, write_secret
+from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths, write_secret
 from kibubu_shared.admin.layout import API, CONNECTORS, OPERATOR, PROMETHEUS, SIMULATOR, Layout
 from kibubu_shared.admin.progress import Say
 
 _OWN, _OF_SANDBOX = ("api", API), (OPERATOR, "sandbox")
+CONNECTOR_ROLE = "connector"
+_SECRET = "simulator"  # The simulator guards nothing, and listens only on loopback.
+# The simulated bank has a CA of its own, so that no node accepts these two certificates.
+_BANK_SERVER, _BANK_CLIENT = ("node", "inbound"), (CONNECTOR_ROLE, "bank")
+_SIGNERS, _RSA_BITS = ("kibubu", "switch"), 2_048
 
 
 def has_sandbox(layout: Layout) -> bool:
-    return "\n[sandbox]\n" in _written(layout)
+    file = layout.config_file(API)
+    return file.exists() and "\n[sandbox]\n" in file.read_text(encoding="utf-8")
 
 
 def api_edge_identities(layout: Layout) -> list[tuple[str, str]]:
@@ -33,47 +39,19 @@ def prepare_api_edge(layout: Layout, say: Say = lambda _: None, *, with_sandbox:
     Return whether the latter changed. Raises CertificateError.
     """
     ensure_certificates(layout.certificates, [_OWN, _OF_SANDBOX] if with_sandbox else [_OWN])
-    return configure(layout, API, _api_edge_config(layout) + (_sandbox_tables(layout) if with_sandbox else ""), say)
-
-
-def _written(layout: Layout) -> str:
-    file = layout.config_file(API)
-    return file.read_text(encoding="utf-8") if file.exists() else ""
-
-
-def _api_edge_config(layout: Layout) -> str:
-    return f"""nodes = {json.dumps(layout.api_addresses)}
-
-[listen]
-http = "{layout.api_edge_address}"
-metrics = "{layout.metrics_address(API)}"
-
-{tls_table(layout, *_OWN)}
-[callbacks]
-only_hosts = {json.dumps(layout.callback_hosts)}
-"""
-
-
-def _sandbox_tables(layout: Layout) -> str:
-    phones = "".join(f'{local_phone(msisdn)} = "{behaviour}"\n' for msisdn, behaviour in sandbox.PHONES.items())
-    return f"""
-[development]
-sandbox = true
-loopback_callbacks = true
-
-[sandbox]
-pin = "{DEMO_PIN}"
-
-{tls_table(layout, *_OF_SANDBOX, table="sandbox.tls")}
-[sandbox.phones]
-{phones}"""
-
-
-CONNECTOR_ROLE = "connector"
-_SECRET = "simulator"  # The simulator guards nothing, and listens only on loopback.
-# The simulated bank has a CA of its own, so that no node accepts these two certificates.
-_BANK_SERVER, _BANK_CLIENT = ("node", "inbound"), (CONNECTOR_ROLE, "bank")
-_SIGNERS, _RSA_BITS = ("kibubu", "switch"), 2_048
+    content = {
+        "nodes": layout.api_addresses,
+        **process_tables(layout, *_OWN, http=layout.api_edge_address),
+        "callbacks": {"only_hosts": layout.callback_hosts},
+    }
+    if with_sandbox:
+        content |= {
+            "development": {"sandbox": True, "loopback_callbacks": True},
+            "sandbox": {"pin": DEMO_PIN},
+            "sandbox.tls": tls_settings(layout.certificates, *_OF_SANDBOX),
+            "sandbox.phones": {local_phone(msisdn): behaviour for msisdn, behaviour in sandbox.PHONES.items()},
+        }
+    return configure(layout, API, config_text(content), say)
 
 
 def simulator_identities(layout: Layout) -> list[tuple[str, str]]:
@@ -94,8 +72,8 @@ def prepare_simulator(layout: Layout, say: Say = lambda _: None) -> None:
     for signer in _SIGNERS:
         _ensure_signing_key(_keys(layout) / f"{signer}.key", _keys(layout) / f"{signer}.pub")
     layout.simulator_secret_file.write_text(_SECRET, encoding="utf-8")
-    for name, text in ((CONNECTORS, _connector_config(layout)), (SIMULATOR, _simulator_config(layout))):
-        configure(layout, name, text, say)
+    configure(layout, CONNECTORS, config_text(_connector_config(layout)), say)
+    configure(layout, SIMULATOR, config_text(_simulator_config(layout)), say)
     targets = [{"targets": [layout.metrics_address(CONNECTORS)]}]
     layout.config_file(PROMETHEUS).with_name("connectors.json").write_text(json.dumps(targets), encoding="utf-8")
 
@@ -111,88 +89,53 @@ def _ensure_signing_key(private: Path, public: Path) -> None:
         write_secret(private, key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()))
 
 
-def _connector_config(layout: Layout) -> str:
-    url, secret_file = f"http://{layout.simulator_address}", _quoted(layout.simulator_secret_file)
-    server, switch_key = tls_paths(_keys(layout), *_BANK_SERVER), _quoted(_keys(layout) / "switch.pub")
-    return f"""nodes = {json.dumps(layout.api_addresses)}
+def _connector_config(layout: Layout) -> dict[str, object]:
+    url, secret_file = f"http://{layout.simulator_address}", layout.simulator_secret_file
+    server = tls_paths(_keys(layout), *_BANK_SERVER)
 
-[listen]
-callbacks = "{layout.connector_address}"
-metrics = "{layout.metrics_address(CONNECTORS)}"
+    def partner(kind: str, path: str, **settings: object) -> dict[str, object]:
+        return {"kind": kind, "url": f"{url}/{path}", **settings}
 
-{tls_table(layout, CONNECTOR_ROLE, CONNECTORS)}
-[partners.africastalking]
-kind = "africastalking"
-url = "{url}/africastalking"
-username = "demo"
-api_key_file = {secret_file}
-
-[partners.reloadly]
-kind = "reloadly"
-url = "{url}/reloadly"
-auth_url = "{url}/reloadly-auth"
-client_id = "demo"
-client_secret_file = {secret_file}
-
-[partners.vtpass]
-kind = "vtpass"
-url = "{url}/vtpass"
-api_key_file = {secret_file}
-secret_key_file = {secret_file}
-public_key_file = {secret_file}
-phone = "0700000000"
-currency = "{layout.currency}"
-
-[partners.bank]
-kind = "iso20022"
-url = "{url}/bank/iso20022"
-own_id = "KIBUBU"
-partner_id = "SIMBANK"
-trust_accounts = ["0100200300"]
-
-[partners.bank.inbound]
-listen = "{layout.bank_inbound_address}"
-{_pair(server)}
-client_ca = {_quoted(server.ca)}
-client_names = ["{"/".join(_BANK_CLIENT)}"]
-
-[partners.switch]
-kind = "fspiop"
-url = "{url}/wallets"
-fsp_id = "kibubu"
-partner_fsp_id = "switch"
-signing_key_file = {_quoted(_keys(layout) / "kibubu.key")}
-public_key_files = {{switch = {switch_key}, otherwallet = {switch_key}, ugandawallet = {switch_key}}}
-inbound.listen = "{layout.switch_inbound_address}"
-"""
+    vtpass_keys = dict.fromkeys(("api_key_file", "secret_key_file", "public_key_file"), secret_file)
+    return {
+        "nodes": layout.api_addresses,
+        **process_tables(layout, CONNECTOR_ROLE, CONNECTORS, callbacks=layout.connector_address),
+        "partners.africastalking": partner(
+            "africastalking", "africastalking", username="demo", api_key_file=secret_file
+        ),
+        "partners.reloadly": partner(
+            "reloadly", "reloadly", auth_url=f"{url}/reloadly-auth", client_id="demo", client_secret_file=secret_file
+        ),
+        "partners.vtpass": partner("vtpass", "vtpass", **vtpass_keys, phone="0700000000", currency=layout.currency),
+        "partners.bank": partner(
+            "iso20022", "bank/iso20022", own_id="KIBUBU", partner_id="SIMBANK", trust_accounts=["0100200300"]
+        ),
+        "partners.bank.inbound": {
+            "listen": layout.bank_inbound_address,
+            "cert": server.cert,
+            "key": server.key,
+            "client_ca": server.ca,
+            "client_names": ["/".join(_BANK_CLIENT)],
+        },
+        "partners.switch": {
+            **partner("fspiop", "wallets", fsp_id="kibubu", partner_fsp_id="switch"),
+            "signing_key_file": _keys(layout) / "kibubu.key",
+            "public_key_files": dict.fromkeys(("switch", "otherwallet", "ugandawallet"), _keys(layout) / "switch.pub"),
+            "inbound.listen": layout.switch_inbound_address,
+        },
+    }
 
 
-def _simulator_config(layout: Layout) -> str:
-    client = tls_paths(_keys(layout), *_BANK_CLIENT)
-    return f"""connector = "{layout.connector_address}"
-secret_file = {_quoted(layout.simulator_secret_file)}
-
-[listen]
-http = "{layout.simulator_address}"
-metrics = "{layout.metrics_address(SIMULATOR)}"
-
-[bank]
-connector = "{layout.bank_inbound_address}"
-
-[bank.tls]
-ca = {_quoted(client.ca)}
-{_pair(client)}
-
-[wallets]
-connector = "{layout.switch_inbound_address}"
-signing_key_file = {_quoted(_keys(layout) / "switch.key")}
-connector_key_file = {_quoted(_keys(layout) / "kibubu.pub")}
-"""
-
-
-def _pair(paths: TlsPaths) -> str:
-    return f"cert = {_quoted(paths.cert)}\nkey = {_quoted(paths.key)}"
-
-
-def _quoted(path: Path) -> str:
-    return json.dumps(str(path), ensure_ascii=False)
+def _simulator_config(layout: Layout) -> dict[str, object]:
+    return {
+        "connector": layout.connector_address,
+        "secret_file": layout.simulator_secret_file,
+        "listen": {"http": layout.simulator_address, "metrics": layout.metrics_address(SIMULATOR)},
+        "bank": {"connector": layout.bank_inbound_address},
+        "bank.tls": tls_settings(_keys(layout), *_BANK_CLIENT),
+        "wallets": {
+            "connector": layout.switch_inbound_address,
+            "signing_key_file": _keys(layout) / "switch.key",
+            "connector_key_file": _keys(layout) / "kibubu.pub",
+        },
+    }

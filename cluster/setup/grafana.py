@@ -14,6 +14,9 @@ from kibubu_shared.admin.progress import Say
 from kibubu_shared.process.settings import host_and_port
 
 DASHBOARD = Path(__file__).resolve().parents[1] / "grafana" / "kibubu.json"
+START_S_MAX = 60.0  # The first start creates Grafana's database.
+# The packaged command on the PATH is a script that adds system-wide settings.
+OF_PACKAGES = "/usr/share/grafana/bin/grafana"
 
 
 def prepare(layout: Layout) -> Path:
@@ -75,11 +78,6 @@ preinstall_disabled = true
 '''
 
 
-START_S_MAX = 60.0  # The first start creates Grafana's database.
-# The packaged command on the PATH is a script that adds system-wide settings.
-OF_PACKAGES = "/usr/share/grafana/bin/grafana"
-
-
 def up(layout: Layout, say: Say) -> str:
     """Start Grafana if needed, and return the dashboard's URL or the reason why it is unavailable."""
     if not _runs(layout, GRAFANA) and (problem := _start(layout, say)):
@@ -99,7 +97,7 @@ def _start(layout: Layout, say: Say) -> str:
         return f"not installed (grafana.com/grafana/download); any Grafana can import {DASHBOARD}"
     if listens(layout.grafana_address):
         return f"another process listens on {layout.grafana_address}"
-    command = [str(program), "server", f"--homepath={_its_folder(program)}", f"--config={prepare(layout)}"]
+    command = [str(program), "server", f"--homepath={_home_path(program)}", f"--config={prepare(layout)}"]
     pid_file, log_file = layout.pid_file(GRAFANA), layout.log_file(GRAFANA)
     try:
         processes.start(GRAFANA, command, pid_file=pid_file, log_file=log_file, cwd=layout.home)
@@ -125,7 +123,7 @@ def _installed() -> Path | None:
     return Path(found).resolve() if found else None
 
 
-def _its_folder(program: Path) -> Path:
+def _home_path(program: Path) -> Path:
     """Return Grafana's home path: the parent of bin/ in Grafana's own builds, and share/grafana in others."""
     prefix = program.parent.parent
     return prefix if (prefix / "conf" / "defaults.ini").exists() else prefix / "share" / GRAFANA

@@ -8,8 +8,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from kibubu.config.v1 import config_pb2, config_pb2_grpc
-from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+from kibubu.config.v1 import config_pb2
+from kibubu.ledger.v1 import ledger_pb2
 
 from kibubu_client.currencies import BY_NUMBER, CURRENCIES, currency_of_ledger
 from kibubu_client.errors import InvalidRequestError
@@ -20,8 +20,6 @@ from kibubu_shared.admin.layout import CURRENCY
 from kibubu_shared.admin.vocabulary import (
     CODE_ISSUE,
     COMMAND_DONE,
-    COMMAND_EXISTS,
-    COMMAND_OK,
     DEBITS_MUST_NOT_EXCEED_CREDITS,
     LEDGER_KES,
     STATUS_OK,
@@ -30,6 +28,10 @@ from kibubu_shared.admin.vocabulary import (
 
 LEDGER_UGX = 800
 ISSUANCE = "KES/issuance"
+SAMPLES = Path(__file__).resolve().parents[1] / "samples"
+RULES_WAIT_S = 30.0
+ENCRYPTION_WAIT_S = 20.0
+_POLL_S = 0.05
 
 
 class SeedError(Exception):
@@ -55,8 +57,7 @@ def look_up(caller: Caller, handles: Sequence[tuple[str, str]], ledger: int = 0)
     """Return the account for each (key, value) handle. An account number of 0 means that none exists."""
     ledger = ledger or CURRENCIES[current_operator().currency].number
     wanted = [ledger_pb2.Handle(key=key, value=value, ledger=ledger) for key, value in handles]
-    request = ledger_pb2.LookupAccountsRequest(handles=wanted)
-    return caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts, request).accounts
+    return list(ask_leader(caller, ledger_pb2.LookupAccountsRequest(handles=wanted)).accounts)
 
 
 def create_accounts(caller: Caller, accounts: list[FirstAccount], *, source: str = "") -> dict[str, int]:
@@ -64,13 +65,10 @@ def create_accounts(caller: Caller, accounts: list[FirstAccount], *, source: str
 
     Balances come from `source`, which is one of `accounts`, or else from the issuance account. Raises SeedError.
     """
-    created = caller.leader(
-        lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateAccounts,
-        ledger_pb2.CreateAccountsRequest(accounts=[new_account(account) for account in accounts]),
-    )
+    created = ask_leader(caller, ledger_pb2.CreateAccountsRequest(accounts=map(new_account, accounts)))
     numbers: dict[str, int] = {}
     for account, result in zip(accounts, created.results, strict=True):
-        if result.status not in (COMMAND_OK, COMMAND_EXISTS):
+        if result.status not in COMMAND_DONE:
             raise SeedError(f"account {account.key}:{account.value}: {result.status_name}")
         numbers[account.value] = result.account_number
     _set_missing_pins(caller, accounts, numbers)
@@ -102,27 +100,16 @@ def _set_missing_pins(caller: Caller, accounts: list[FirstAccount], numbers: dic
     wanted = {numbers[account.value]: account for account in accounts if account.pin}
     if not wanted:
         return
-    found = caller.leader(
-        lambda c: ledger_pb2_grpc.LedgerServiceStub(c).LookupAccounts,
-        ledger_pb2.LookupAccountsRequest(account_numbers=list(wanted)),
-    )
+    found = ask_leader(caller, ledger_pb2.LookupAccountsRequest(account_numbers=list(wanted)))
     updates = [
-        ledger_pb2.AccountUpdate(
-            request_id=fixed_id(f"pin {wanted[row.account_number].value}"),
-            account_number=row.account_number,
-            set_pin=wanted[row.account_number].pin,
-        )
-        for row in found.accounts
+        ledger_pb2.AccountUpdate(request_id=fixed_id(f"pin {one.value}"), account_number=number, set_pin=one.pin)
+        for (number, one), row in zip(wanted.items(), found.accounts, strict=True)
         if not row.pin_is_set
     ]
     if not updates:
         return
-    answer = caller.leader(
-        lambda c: ledger_pb2_grpc.LedgerServiceStub(c).UpdateAccounts,
-        ledger_pb2.UpdateAccountsRequest(updates=updates),
-    )
-    for result in answer.results:
-        if result.status not in (COMMAND_OK, COMMAND_EXISTS):
+    for result in ask_leader(caller, ledger_pb2.UpdateAccountsRequest(updates=updates)).results:
+        if result.status not in COMMAND_DONE:
             raise SeedError(f"PIN: {result.status_name}")
 
 
@@ -143,10 +130,7 @@ def _issue(caller: Caller, accounts: list[FirstAccount], numbers: dict[str, int]
         )
         for account in accounts
     ]
-    answer = caller.leader(
-        lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateTransfers,
-        ledger_pb2.CreateTransfersRequest(transfers=transfers),
-    )
+    answer = ask_leader(caller, ledger_pb2.CreateTransfersRequest(transfers=transfers))
     for account, result in zip(accounts, answer.results, strict=True):
         if result.status != STATUS_OK:
             raise SeedError(f"opening balance of {account.key}:{account.value}: {result.status_name}")
@@ -157,10 +141,6 @@ def issuance_account(caller: Caller, ledger: int) -> int:
     if found.account_number == 0:
         raise SeedError("there is no issuance account; `kibubu up` makes it")
     return found.account_number
-
-
-SAMPLES = Path(__file__).resolve().parents[1] / "samples"
-RULES_WAIT_S = 30.0
 
 
 def has_document(caller: Caller, kind: str) -> bool:
@@ -243,18 +223,10 @@ def first_currency(caller: Caller) -> str:
     return currency_of_ledger(first.ledger).letters if first.ledger else ""
 
 
-ENCRYPTION_WAIT_S = 20.0
-_POLL_S = 0.05
-
-
-def is_encrypting(caller: Caller) -> bool:
-    request = config_pb2.GetDocumentRequest(kind="encryption", key="master-key")
-    return bool(caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).GetDocument, request).found)
-
-
 def wait_until_encrypting(caller: Caller) -> bool:
     """Return whether the leader has started to encrypt, which it does once every node has the master key."""
+    request = config_pb2.GetDocumentRequest(kind="encryption", key="master-key")
     end_s = time.monotonic() + ENCRYPTION_WAIT_S
-    while not (has_started := is_encrypting(caller)) and time.monotonic() < end_s:
+    while not (has_started := bool(ask_leader(caller, request).found)) and time.monotonic() < end_s:
         time.sleep(_POLL_S)
     return has_started

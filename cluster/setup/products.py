@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 import tomli_w
-from kibubu.config.v1 import config_pb2, config_pb2_grpc
-from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+from kibubu.config.v1 import config_pb2
+from kibubu.ledger.v1 import ledger_pb2
 from kibubu.overdraft.v1 import overdraft_pb2
-from kibubu.rails.v1 import rails_pb2, rails_pb2_grpc
+from kibubu.rails.v1 import rails_pb2
 
 from cluster.setup import sandbox
 from cluster.setup.demo import CUSTOMERS, LENDER, MERCHANTS, is_kenya, local_document, local_minor, local_phone
@@ -45,24 +45,28 @@ from kibubu_shared.admin.vocabulary import (
 ROUTES_FILE = SAMPLES / "rails.toml"
 PREPAID_MINOR = 5_000_000  # KES 50,000.00 with each prepaid partner
 _APPROVER = "demo-approver"
+QR_SAMPLE = (SAMPLES / "qr.toml").read_bytes()
+OVERDRAFT_LIMIT_MINOR = 500_000
+
+
+def _system_account(name: str, handle: str, kind: AccountKind, currency: str, *, may_owe: bool = False) -> FirstAccount:
+    flags = 0 if may_owe else DEBITS_MUST_NOT_EXCEED_CREDITS
+    return FirstAccount(name, "system", f"{currency}/{handle}", kind, flags, ledger=CURRENCIES[currency].number)
 
 
 def airtime_account(name: str, currency: str = CURRENCY) -> FirstAccount:
     """Return an airtime partner's account. Prepayments debit it, so it has no limit on debits."""
-    handle, ledger = f"{currency}/partner-{name}", CURRENCIES[currency].number
-    return FirstAccount(f"Airtime: {name}", "system", handle, AccountKind.AIRTIME, flags=0, ledger=ledger)
+    return _system_account(f"Airtime: {name}", f"partner-{name}", AccountKind.AIRTIME, currency, may_owe=True)
 
 
 def settlement_account(name: str, currency: str = CURRENCY, *, is_prefunded: bool = False) -> FirstAccount:
     """Return the account of a partner for bills, banks or wallets. A prefunded partner can never owe money."""
-    handle, flags = f"{currency}/partner-{name}", DEBITS_MUST_NOT_EXCEED_CREDITS if is_prefunded else 0
-    ledger = CURRENCIES[currency].number
-    return FirstAccount(f"Partner: {name}", "system", handle, AccountKind.LIQUIDITY, flags=flags, ledger=ledger)
+    handle = f"partner-{name}"
+    return _system_account(f"Partner: {name}", handle, AccountKind.LIQUIDITY, currency, may_owe=not is_prefunded)
 
 
 def suspense_account(currency: str = CURRENCY) -> FirstAccount:
-    ledger = CURRENCIES[currency].number
-    return FirstAccount("Suspense", "system", f"{currency}/suspense", AccountKind.SUSPENSE, ledger=ledger)
+    return _system_account("Suspense", "suspense", AccountKind.SUSPENSE, currency)
 
 
 def open_accounts(caller: Caller, accounts: list[FirstAccount]) -> dict[str, int]:
@@ -127,8 +131,7 @@ def seed_partners(layout: Layout, caller: Caller) -> None:
         )
         for one in prepaid
     ]  # fmt: skip
-    request = ledger_pb2.CreateTransfersRequest(transfers=transfers)
-    for result in caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateTransfers, request).results:
+    for result in ask_leader(caller, ledger_pb2.CreateTransfersRequest(transfers=transfers)).results:
         if result.status != STATUS_OK:
             raise SeedError(f"prepayment of a partner: {result.status_name}")
     routes = ROUTES_FILE.read_bytes()
@@ -143,13 +146,12 @@ def _register_bank_account(layout: Layout, caller: Caller, till: ledger_pb2.Acco
     """A bank account always needs a second approver, so the demo has an operator for this purpose."""
     account = rails_pb2.BankAccount(institution="bank", account=number, name=till.name)
     request = rails_pb2.ProposeBankAccountRequest(account_number=till.account_number, bank_account=account)
-    proposal_id = caller.leader(lambda c: rails_pb2_grpc.RailsServiceStub(c).ProposeBankAccount, request).proposal_id
-    named = config_pb2.GetProposalRequest(proposal_id=proposal_id)
-    digest = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).GetProposal, named).proposal.digest
+    proposal_id = ask_leader(caller, request).proposal_id
+    digest = ask_leader(caller, config_pb2.GetProposalRequest(proposal_id=proposal_id)).proposal.digest
     approval = config_pb2.DecideProposalRequest(proposal_id=proposal_id, digest=digest, approve=True)
     ensure_certificates(layout.certificates, [(OPERATOR, _APPROVER)])
     with operator_caller(layout, _APPROVER) as approver:
-        decided = approver.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).DecideProposal, approval).proposal
+        decided = ask_leader(approver, approval).proposal
     if decided.outcome != "ok":
         raise SeedError(f"the till's bank account: {decided.outcome}")
 
@@ -159,17 +161,10 @@ def open_savings_accounts(caller: Caller, currency: str) -> tuple[dict[str, int]
 
     Return their numbers by handle, and the proposal's ID if the bank's overdraft needs a second approver.
     """
-    ledger = CURRENCIES[currency].number
-    bank = FirstAccount(
-        "Savings bank", "system", f"{currency}/{SAVINGS_BANK}", AccountKind.SAVINGS, flags=0, ledger=ledger
-    )
-    tax = FirstAccount("Withholding tax", "system", f"{currency}/{WITHHOLDING_TAX}", AccountKind.OTHER, ledger=ledger)
+    bank = _system_account("Savings bank", SAVINGS_BANK, AccountKind.SAVINGS, currency, may_owe=True)
+    tax = _system_account("Withholding tax", WITHHOLDING_TAX, AccountKind.OTHER, currency)
     number, proposal_id = open_or_propose(caller, bank)
     return {bank.value: number} | open_accounts(caller, [tax]), proposal_id
-
-
-QR_SAMPLE = (SAMPLES / "qr.toml").read_bytes()
-OVERDRAFT_LIMIT_MINOR = 500_000
 
 
 def seed_qr_codes(caller: Caller, poster_keys: Mapping[str, object] | None = None) -> None:

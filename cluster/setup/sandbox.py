@@ -9,11 +9,11 @@ from collections.abc import Sequence
 from dataclasses import replace
 from itertools import permutations
 
-from kibubu.business.v1 import keys_pb2, keys_pb2_grpc, operations_pb2, operations_pb2_grpc
+from kibubu.business.v1 import keys_pb2, operations_pb2
 from kibubu.business.v1.accounts_pb2 import PresentBill
 from kibubu.business.v1.common_pb2 import Credential, Party
 from kibubu.config.v1 import config_pb2, config_pb2_grpc
-from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+from kibubu.ledger.v1 import ledger_pb2
 
 from cluster.output import name_in
 from cluster.setup.demo import DEMO_PIN, local_account, local_minor, local_phone
@@ -21,7 +21,7 @@ from cluster.setup.initial_data import FirstAccount, SeedError, create_accounts,
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.operator import current_operator
 from kibubu_client.records import pack_transfer, replies_from_bytes
-from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.calls import Caller, ask_leader
 from kibubu_shared.admin.ids import fixed_id
 from kibubu_shared.admin.progress import Say
 from kibubu_shared.admin.vocabulary import CODE_OPERATOR, SANDBOX_BUSINESS, SANDBOX_FUNDS, STATUS_OK, AccountKind
@@ -85,7 +85,7 @@ def seed(caller: Caller, say: Say) -> None:
 
     A key that an operator has changed or revoked is left alone. Raises SeedError or KibubuError.
     """
-    missing = [key for key in KEYS if not _has_key(caller, key[0])]
+    missing = [key for key in KEYS if not ask_leader(caller, keys_pb2.GetKeyRequest(key_id=key[0])).HasField("key")]
     if missing:
         _check_room(caller)
         numbers = _create_accounts(caller)
@@ -142,12 +142,7 @@ def _put_fraud_rules(caller: Caller, before: config_pb2.Document) -> None:
         request_id=fixed_id("sandbox rules"), kind="fraud_rules", body=fraud_rules() + before.body, author="demo",
         replaces_version=before.version,
     )  # fmt: skip
-    caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).PutDocument, request)
-
-
-def _has_key(caller: Caller, key_id: str) -> bool:
-    request = keys_pb2.GetKeyRequest(key_id=key_id)
-    return caller.leader(lambda c: keys_pb2_grpc.KeysServiceStub(c).GetKey, request).HasField("key")
+    ask_leader(caller, request)
 
 
 def _put_key(caller: Caller, key_id: str, secret: str, holder: str, rights: list[keys_pb2.Right.ValueType]) -> None:
@@ -155,14 +150,14 @@ def _put_key(caller: Caller, key_id: str, secret: str, holder: str, rights: list
     accounts = [keys_pb2.KeyAccount(kind=one.key, number=one.value, currency=currency) for one in BUSINESS_ACCOUNTS]
     key = keys_pb2.Key(key_id=key_id, business=BUSINESS, holder=holder, accounts=accounts, rights=rights)
     key.requests_per_s_max, key.repeats = REQUESTS_PER_S_MAX, keys_pb2.REPEATS_RETRY
-    caller.leader(lambda c: keys_pb2_grpc.KeysServiceStub(c).PutKey, keys_pb2.PutKeyRequest(key=key, secret=secret))
-
-
-# Gives the sandbox some statement lines and a bill to read before anybody has paid. All IDs are fixed.
+    ask_leader(caller, keys_pb2.PutKeyRequest(key=key, secret=secret))
 
 
 def trade(caller: Caller, accounts: Sequence[int]) -> None:
-    """Have every account pay every other the same amounts, which leaves the balances unchanged. Raises SeedError."""
+    """Give the statements some lines to read before anybody has paid. Raises SeedError.
+
+    Every account pays every other the same amounts, which leaves the balances unchanged.
+    """
     transfers = [
         pack_transfer(
             int.from_bytes(fixed_id(f"sandbox trade {number} {payer} {payee}"), "big"),
@@ -177,8 +172,7 @@ def trade(caller: Caller, accounts: Sequence[int]) -> None:
         for payer, payee in permutations(accounts, 2)
     ]
     # Packed transfers do not count as manual debits, so they send no SMS.
-    request = ledger_pb2.CreateTransfersPackedRequest(transfers=b"".join(transfers))
-    answer = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateTransfersPacked, request)
+    answer = ask_leader(caller, ledger_pb2.CreateTransfersPackedRequest(transfers=b"".join(transfers)))
     for status in replies_from_bytes(answer.replies)["status"].tolist():
         if status != STATUS_OK:
             raise SeedError(f"its history: {name_in(Status, status)}")
@@ -198,6 +192,6 @@ def present_bill(caller: Caller, secret: str, paybill: str, msisdn: str, referen
     request.submissions.add(
         credential=Credential(secret=secret), idempotency_key=reference, order=operations_pb2.Order(present_bill=bill)
     )
-    (answer,) = caller.leader(lambda c: operations_pb2_grpc.OperationsServiceStub(c).SubmitOperations, request).answers
+    (answer,) = ask_leader(caller, request).answers
     if answer.operation.state != operations_pb2.STATE_COMPLETED:
         raise SeedError(f"its bill: {answer.refusal.sentence or answer.operation.refusal.sentence}")
