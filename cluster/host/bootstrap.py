@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import partial
 
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
-from kibubu.config.v1 import config_pb2, config_pb2_grpc
+from kibubu.config.v1 import config_pb2
 from msgspec.structs import replace
 
 from cluster.host.plan import OWN, Plan, profile_of_cluster
@@ -22,13 +22,13 @@ from cluster.setup import initial_data
 from kibubu_client.errors import KibubuError
 from kibubu_client.operator import current_operator
 from kibubu_shared.admin.access.certificates import tls_paths
-from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.calls import Caller, ask_leader
 from kibubu_shared.admin.ids import fixed_id
 from kibubu_shared.admin.layout import Layout
 from kibubu_shared.admin.nodes.health import node_status, node_statuses, wait_for_healthy_nodes, wait_healthy
 from kibubu_shared.admin.progress import Say
 
-WELL_TIMEOUT_S = 60.0
+HEALTHY_TIMEOUT_S = 60.0
 SECOND_APPROVER = b'transfers = ["issue", "other"]\n'
 
 
@@ -50,7 +50,7 @@ def begin(layout: Layout, caller: Caller, wait_s: float, say: Say) -> None:
     for node_id, ticket in record.tickets.items():
         with suppress(KibubuError):  # A node restarted meanwhile joins the others. Other problems are reported below.
             _call(layout, caller, node_id, ticket)
-    if left := wait_for_healthy_nodes(layout, caller, WELL_TIMEOUT_S, say):
+    if left := wait_for_healthy_nodes(layout, caller, HEALTHY_TIMEOUT_S, say):
         raise HostError(f"{'; '.join(map(str, left))}; run the same command again to continue")
     if not initial_data.has_system_accounts(caller, layout.currency):
         say(str(documents.change_fraud_mode(caller, documents.WATCH, layout.person).text))
@@ -70,7 +70,7 @@ def _require_second_approver(caller: Caller, author: str) -> str:
         request_id=fixed_id("second approver"), kind="two_persons", body=SECOND_APPROVER, author=author,
         replaces_version=0,
     )  # fmt: skip
-    caller.leader(lambda channel: config_pb2_grpc.ConfigServiceStub(channel).PutDocument, request)
+    ask_leader(caller, request)
     return "manual transfers and new API keys need a second approver (the document two_persons)"
 
 

@@ -13,15 +13,15 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from cryptography import x509
-from cryptography.hazmat.primitives.serialization import Encoding
 
 from cluster.host import certificate_signing
-from cluster.host.certificate_signing import is_usable_root, read_certificates
+from cluster.host.certificate_signing import is_usable_root, pem_chain, read_certificates
 from cluster.host.keys import KeysInUse, read_keys_in_use, require_keys_in_use
 from cluster.host.plan import EXTERNAL, OWN, Plan
 from cluster.host.services import HostError
 from kibubu_client.certificates import authority_id, caller_id, signers_of
 from kibubu_shared.admin.access import certificate_authority, certificates, console_users
+from kibubu_shared.admin.access.certificate_authority import folder_lock, make_successor, trusted, write_atomically
 from kibubu_shared.admin.access.certificates import tls_paths
 from kibubu_shared.admin.layout import OPERATOR
 
@@ -40,30 +40,27 @@ def begin(plan: Plan, outside: Path | None) -> list[str]:
     if (outside is None) != (plan.file.authority == OWN):
         raise HostError(f'--authority: must be given if and only if the plan says authority = "{EXTERNAL}"')
     folder = plan.certificates
-    with certificate_authority.folder_lock(folder):
-        trusted = certificate_authority.trusted(folder)
+    with folder_lock(folder):
+        old = trusted(folder)
         if not is_under_way(plan):
-            made = (
-                _checked(outside, trusted)
-                if outside
-                else [certificate_authority.make_successor(folder / _SUCCESSOR_KEY)]
-            )
-            certificate_authority.write_atomically(
-                folder / _SUCCESSOR, b"".join(one.public_bytes(Encoding.PEM) for one in made), 0o644
-            )
+            made = _checked(outside, old) if outside else [make_successor(folder / _SUCCESSOR_KEY)]
+            write_atomically(folder / _SUCCESSOR, pem_chain(made), 0o644)
         new = read_certificates(folder / _SUCCESSOR)
         if outside is not None and read_certificates(outside) != new:
             raise HostError(f"--authority: the rotation to the CA in {folder / _SUCCESSOR} is not finished")
-        both = [*trusted, *(one for one in new if one not in trusted)]
-        certificate_authority.write_trusted(folder, both, proved=certificate_authority.roles_are_proved(folder))
+        _replace_trusted(folder, [*old, *(one for one in new if one not in old)])
     return list(map(authority_id, new))
 
 
-def _checked(outside: Path, trusted: list[x509.Certificate]) -> list[x509.Certificate]:
+def _replace_trusted(folder: Path, authorities: list[x509.Certificate]) -> None:
+    certificate_authority.write_trusted(folder, authorities, proved=certificate_authority.roles_are_proved(folder))
+
+
+def _checked(outside: Path, old: list[x509.Certificate]) -> list[x509.Certificate]:
     new = read_certificates(outside)
     if not any(map(is_usable_root, new)):
         raise HostError(f"--authority: {outside} must hold a root authority that is valid now")
-    if set(map(authority_id, new)) & set(map(authority_id, trusted)):
+    if set(map(authority_id, new)) & set(map(authority_id, old)):
         raise HostError(
             f"--authority: {outside} holds a CA that is trusted already, so the old certificates would stay valid"
         )
@@ -93,14 +90,14 @@ def _people_in(keys: Path) -> list[_Holder]:
 class CaRotation:
     """Performs the steps of a CA rotation after `begin`. Every method can raise HostError.
 
-    `withdrawn` maps each revoked ROLE/NAME to the time from which its certificates are valid. `without` names the hosts
+    `revoked` maps each revoked ROLE/NAME to the time from which its certificates are valid. `without` names the hosts
     and callers that may lose access.
     """
 
     def __init__(
-        self, plan: Plan, withdrawn: Mapping[str, datetime.datetime], without: Collection[str] = (), wait_s: float = 0
+        self, plan: Plan, revoked: Mapping[str, datetime.datetime], without: Collection[str] = (), wait_s: float = 0
     ) -> None:
-        self._plan, self._folder, self._withdrawn = plan, plan.certificates, withdrawn
+        self._plan, self._folder, self._revoked = plan, plan.certificates, revoked
         self._without, self._wait_s = without, wait_s
         if unknown := [name for name in without if "/" not in name and name not in plan.file.hosts]:
             raise HostError(f"--without: must be a host of the plan or ROLE/NAME, is {unknown[0]!r}")
@@ -109,12 +106,12 @@ class CaRotation:
         self._new = read_certificates(self._folder / _SUCCESSOR)
         self._new_ids = set(map(authority_id, self._new))
         self._planned = [_Holder(*one, tls_paths(self._folder, *one).cert) for one in plan.certified]
-        if revived := next(filter(self._is_withdrawn, self._planned), None):
+        if revived := next(filter(self._is_revoked, self._planned), None):
             raise HostError(
                 f"{revived} is revoked, and a new certificate would let it in again: take it out of the "
                 f"plan, or run `kibubu certificate revoke {revived} --replace`"
             )
-        self._people = [one for one in _people_in(plan.pin_key_file.parent) if not self._is_withdrawn(one)]
+        self._people = [one for one in _people_in(plan.pin_key_file.parent) if not self._is_revoked(one)]
 
     def certify_staff(self) -> list[str]:
         self._require(self._distrusting)
@@ -128,10 +125,8 @@ class CaRotation:
     def drop(self, confirm: Callable[[], None]) -> None:
         self._require(self._uncertified, self._distrusting, self._processes_behind, self._callers_behind)
         confirm()
-        with certificate_authority.folder_lock(self._folder):
-            certificate_authority.write_trusted(
-                self._folder, self._new, proved=certificate_authority.roles_are_proved(self._folder)
-            )
+        with folder_lock(self._folder):
+            _replace_trusted(self._folder, self._new)
             (self._folder / _SUCCESSOR).unlink()
 
     def _certify(self, holders: list[_Holder]) -> list[str]:
@@ -154,8 +149,8 @@ class CaRotation:
     def _is_new(self, holder: _Holder) -> bool:
         return holder.cert.exists() and bool(signers_of(read_certificates(holder.cert), self._new))
 
-    def _is_withdrawn(self, holder: _Holder) -> bool:
-        return str(holder) in self._withdrawn and holder.cert.exists() and holder.begins < self._withdrawn[str(holder)]
+    def _is_revoked(self, holder: _Holder) -> bool:
+        return str(holder) in self._revoked and holder.cert.exists() and holder.begins < self._revoked[str(holder)]
 
     def _require(self, *rules: Callable[[list[KeysInUse]], list[str]]) -> None:
         def obstacles() -> list[str]:
@@ -184,7 +179,7 @@ class CaRotation:
         rotation.
         """
         calls = {call for one in found for call in one.callers}
-        known = map(str, (*self._planned, *self._people, *self._withdrawn, *self._without))
+        known = map(str, (*self._planned, *self._people, *self._revoked, *self._without))
         strangers = {caller for caller, _ in calls} - set(map(caller_id, known))
         names = {caller_id(str(one)): str(one) for one in self._planned if one.role == OPERATOR}
         names |= {caller: caller for caller in sorted(strangers)}

@@ -95,11 +95,6 @@ def _extension(certificate: x509.Certificate, kind: type[x509.ExtensionType]) ->
     return next((one.value for one in certificate.extensions if isinstance(one.value, kind)), None)
 
 
-# Writes certificate signing requests for the operator's own CA, and imports the signed certificates.
-#
-# A request's key is stored apart from the key in use, so the old certificate works until the new one is imported.
-
-
 def write_requests(plan: Plan) -> list[Path]:
     """Write a request for each certificate that is missing or expires soon, and return all pending requests."""
     with folder_lock(plan.certificates):
@@ -113,6 +108,7 @@ def write_requests(plan: Plan) -> list[Path]:
 def signing_request(plan: Plan, role: str, name: str) -> None:
     """Write a signing request.
 
+    Its key is stored apart from the key in use, so the old certificate works until the new one is imported.
     A missing request file is rewritten for the same key, since the CA may already have it.
     """
     key_file, request_file = _waiting_key(plan, role, name), _request_file(plan, role, name)
@@ -144,23 +140,23 @@ def accept_signed(plan: Plan, answers: Sequence[Path], authority: Path | None) -
     if authority is None and not ca.exists():
         raise HostError("--authority: missing, must be the file of the authority's own certificate")
     with folder_lock(plan.certificates):
-        trusted, taken = read_certificates(authority or ca), {}
+        trusted, imported = read_certificates(authority or ca), {}
         for path in answers:
             chain = read_certificates(path)
             owner, key = _owner_of(plan, chain[0], path)
             if rule := broken_rule(chain, trusted, *owner):
                 raise HostError(f"{path}: the certificate of {'/'.join(owner)} {rule}; nothing was imported")
-            taken[owner] = chain, key
+            imported[owner] = chain, key
         if authority is not None:
-            _check_kept(plan, [one for one in plan.certified if one not in taken], trusted)
+            _check_kept(plan, [one for one in plan.certified if one not in imported], trusted)
             write_trusted(plan.certificates, trusted, proved=not ca.exists() or roles_are_proved(plan.certificates))
-        for owner, (chain, key) in taken.items():
+        for owner, (chain, key) in imported.items():
             paths = tls_paths(plan.certificates, *owner)
-            put(paths.cert, b"".join(one.public_bytes(Encoding.PEM) for one in chain), 0o644)
+            put(paths.cert, pem_chain(chain), 0o644)
             if key != paths.key:
                 _request_file(plan, *owner).unlink(missing_ok=True)
                 key.replace(paths.key)
-    return ["/".join(owner) for owner in taken]
+    return ["/".join(owner) for owner in imported]
 
 
 def _check_kept(plan: Plan, kept: list[tuple[str, str]], trusted: list[x509.Certificate]) -> None:
@@ -177,6 +173,10 @@ def _owner_of(plan: Plan, certificate: x509.Certificate, path: Path) -> tuple[tu
             if key.exists() and load_pem_private_key(key.read_bytes(), None).public_key() == certificate.public_key():
                 return owner, key
     raise HostError(f"{path}: matches no signing request in this folder; nothing was imported")
+
+
+def pem_chain(chain: Certificates) -> bytes:
+    return b"".join(one.public_bytes(Encoding.PEM) for one in chain)
 
 
 def read_certificates(path: Path) -> list[x509.Certificate]:

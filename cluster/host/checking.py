@@ -13,7 +13,7 @@ import statistics
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from email.utils import parsedate_to_datetime
@@ -38,6 +38,18 @@ from kibubu_shared.process.key_formats import MASTER_KEY_SETTING, master_fingerp
 from kibubu_shared.process.settings import host_and_port
 
 OK, WARNING, PROBLEM = "ok", "warning", "problem"
+CLOCK_APART_S_MAX = 2.0
+SYNC_MS_GOOD = 10.0  # Each payment waits for a sync on two hosts.
+SYNC_MS_MAX = 350.0  # The shortest stall after which nodes elect another leader.
+ROOM_BYTES_GOOD = 40 << 30  # Enough for a month at a million payments a day.
+RESERVE_MIB_DEFAULT = 512
+_SYNCS, _SYNC_BYTES = 21, 4_096
+_TIME_ERROR, _TIMEX_BYTES = 5, 512  # adjtimex(2)
+_UNFIT_FILE_SYSTEMS = ("tmpfs", "ramfs", "nfs", "nfs4", "cifs")
+_SET_CLOCK = "run chrony or systemd-timesyncd on every host: `timedatectl set-ntp true`"
+HSM_ANSWER_S_MAX = 60
+_INSTALL = "install this host's bundle again"
+_MAKE = "run `kibubu host make`, and install this host's bundle"
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,19 +63,8 @@ class Finding:
         return f"{self.level:8} {self.topic:13} {self.text}" + (f"\n{'':22} -> {self.remedy}" if self.remedy else "")
 
 
-def or_ok(findings: list[Finding], topic: str, text: str) -> list[Finding]:
-    return findings or [Finding(OK, topic, text)]
-
-
-CLOCK_APART_S_MAX = 2.0
-SYNC_MS_GOOD = 10.0  # Each payment waits for a sync on two hosts.
-SYNC_MS_MAX = 350.0  # The shortest stall after which nodes elect another leader.
-ROOM_BYTES_GOOD = 40 << 30  # Enough for a month at a million payments a day.
-RESERVE_MIB_DEFAULT = 512
-_SYNCS, _SYNC_BYTES = 21, 4_096
-_TIME_ERROR, _TIMEX_BYTES = 5, 512  # adjtimex(2)
-_UNFIT_FILE_SYSTEMS = ("tmpfs", "ramfs", "nfs", "nfs4", "cifs")
-_SET_CLOCK = "run chrony or systemd-timesyncd on every host: `timedatectl set-ntp true`"
+def or_ok(findings: Iterable[Finding], topic: str, text: str) -> list[Finding]:
+    return list(findings) or [Finding(OK, topic, text)]
 
 
 def is_synchronised() -> bool:
@@ -180,11 +181,6 @@ def _is_held_by(service: Service, number: int) -> bool:
     return False
 
 
-HSM_ANSWER_S_MAX = 60
-_INSTALL = "install this host's bundle again"
-_MAKE = "run `kibubu host make`, and install this host's bundle"
-
-
 def check(root: Path = ROOT) -> list[Finding]:
     """Run all checks and return the findings. Raises HostError if no bundle is installed or the user is not root."""
     manifest = installed(root)
@@ -200,11 +196,11 @@ def check(root: Path = ROOT) -> list[Finding]:
         *check_clock(manifest),
         *(check_disk(under(root, NODE.data), reserve_mib) if NODE in services else ()),
         *check_names(manifest),
-        *or_ok(list(_ports(services, root)), "ports", "free, or in use by their services"),
+        *or_ok(_ports(services, root), "ports", "free, or in use by their services"),
         *or_ok(of_certificates, "certificates", "valid, each for its role"),
-        *or_ok(list(files(manifest, root)), "files", "as installed, and closed to other users"),
+        *or_ok(files(manifest, root), "files", "as installed, and closed to other users"),
         *((*_master_key(root), *_hsm(root)) if NODE in services else ()),
-        *or_ok(list(_program(services, root)), "program", f"accepts the settings of {', '.join(manifest.services)}"),
+        *or_ok(_program(services, root), "program", f"accepts the settings of {', '.join(manifest.services)}"),
     ]
 
 
@@ -232,12 +228,8 @@ def certificate(service: Service, host: str, root: Path) -> Iterator[Finding]:
     elif ends_soon(chain[0]):
         yield Finding(WARNING, "certificates", f"{folder / CERT} expires on {chain[0].not_valid_after_utc:%F}", _MAKE)
     elif all(map(ends_soon, trusted)):
-        yield Finding(
-            WARNING,
-            "certificates",
-            f"the CA certificate in {folder} expires soon",
-            "renew it: docs/operate/hosts/keys.md",
-        )
+        text = f"the CA certificate in {folder} expires soon"
+        yield Finding(WARNING, "certificates", text, "renew it: docs/operate/hosts/keys.md")
 
 
 def files(manifest: Manifest, root: Path) -> Iterator[Finding]:
@@ -256,9 +248,8 @@ def files(manifest: Manifest, root: Path) -> Iterator[Finding]:
     for path in sorted(under(root, ETC).glob("*.env")):  # The operator writes these, with the backups' passwords.
         yield from _private(path)
     for path in under(root, ETC).rglob("ca.key"):
-        yield Finding(
-            PROBLEM, "files", f"{path} can issue certificates for any role", "keep it only on the workstation"
-        )
+        text = f"{path} can issue certificates for any role"
+        yield Finding(PROBLEM, "files", text, "keep it only on the workstation")
 
 
 def _private(path: Path) -> Iterator[Finding]:
@@ -269,9 +260,8 @@ def _private(path: Path) -> Iterator[Finding]:
 def _closed(path: Path, service: Service, root: Path) -> Iterator[Finding]:
     yield from _private(path)
     if root == ROOT and (not belongs_to(path, service.user) or holds_foreign_files(path, service.user)):
-        yield Finding(
-            PROBLEM, "files", f"{path} is not entirely owned by {service.user}", f"chown -R {service.user}: {path}"
-        )
+        text = f"{path} is not entirely owned by {service.user}"
+        yield Finding(PROBLEM, "files", text, f"chown -R {service.user}: {path}")
 
 
 def _master_key(root: Path) -> Iterator[Finding]:
@@ -291,13 +281,8 @@ def _hsm(root: Path) -> Iterator[Finding]:
     """Load the keys as the node's user, because root may reach a token that the node cannot."""
     if "hsm" not in releases.configuration_of(NODE, root):
         return
-    command: list[str | Path] = [
-        under(root, PROGRAM) / "bin" / "python",
-        "-m",
-        "node.check_keys",
-        "--config",
-        under(root, NODE.config_file),
-    ]
+    python = under(root, PROGRAM) / "bin" / "python"
+    command: list[str | Path] = [python, "-m", "node.check_keys", "--config", under(root, NODE.config_file)]
     user: dict[str, Any] = {}
     try:
         if root == ROOT:

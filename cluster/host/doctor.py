@@ -36,6 +36,7 @@ from kibubu_shared.admin.calls import Caller, ask_leader, operator_caller, opera
 from kibubu_shared.admin.layout import CONNECTORS, EDGE, FRAUD, OPERATOR, PROMETHEUS, Layout
 from kibubu_shared.admin.nodes import processes
 from kibubu_shared.admin.nodes.health import node_statuses, setting_lines, wait_for_healthy_nodes
+from kibubu_shared.admin.partner_days import all_pages
 from kibubu_shared.admin.vocabulary import AccountKind
 from kibubu_shared.process.config import ConfigError
 from kibubu_shared.process.settings import setting_digest
@@ -47,6 +48,8 @@ _ACCOUNTS = {"buy_airtime": "airtime", "send_to_unregistered": "vouchers", "remi
 _WITH_TERMS = ("savings", "overdraft", "standing_orders")
 _ROUTES = {"airtime": "airtime", "utilities": "billers", "other_wallets": "wallets", "bank_transfers": "banks"}
 _APPLY = "run `kibubu profile apply`, and have its proposals approved"
+_GRACE_S = 1.0  # Trouble of the nodes that ends within this time is not reported.
+_Statuses = Mapping[str, GetStatusResponse | None]
 
 
 class ServiceChecks:
@@ -64,11 +67,8 @@ class ServiceChecks:
         if "buy_airtime" in priced and not routes_airtime:
             remedy = "unless a program of your own delivers it, set `airtime.provider`: docs/operate/airtime.md"
             payments.append(Finding(WARNING, "payments", "airtime is charged, but sent to no partner", remedy))
-        return [
-            *or_ok(list(self._registration()), "registration", "a customer can register, and deposit at an agent"),
-            *payments,
-            self._protection(),
-        ]
+        registration = or_ok(self._registration(), "registration", "a customer can register, and deposit at an agent")
+        return [*registration, *payments, self._protection()]
 
     def _protection(self) -> Finding:
         if not self._in_force("protection"):
@@ -91,8 +91,7 @@ class ServiceChecks:
         elif not rules.get("default_tier"):
             text = "a customer whom staff register without a tier has no limits"
             yield Finding(WARNING, "registration", text, "set `default_tier` in the document `customers`")
-        request = ledger_pb2.GetTrialBalanceRequest(ledgers=[self._ledger])
-        rows = ask_leader(self._caller, request).rows
+        rows = ask_leader(self._caller, ledger_pb2.GetTrialBalanceRequest(ledgers=[self._ledger])).rows
         if not any(row.kind == AccountKind.AGENT and row.credits_minor > row.debits_minor for row in rows):
             remedy = "run `kibubu account open agent`, and issue float: docs/operate/hosts/install.md"
             yield Finding(WARNING if is_self_service else PROBLEM, "registration", "no agent has float", remedy)
@@ -158,21 +157,12 @@ class ServiceChecks:
         return self._content(kind, max(keys)) if keys else {}
 
     def _listed(self, kind: str) -> list[config_pb2.Document]:
-        request, found = config_pb2.ListDocumentsRequest(kind=kind), []
-        while True:
-            page = ask_leader(self._caller, request)
-            found += [one for one in page.documents if one.key.startswith(self._currency)]
-            if not page.next_page_token:
-                return found
-            request.page_token = page.next_page_token
+        listed = all_pages(self._caller, config_pb2.ListDocumentsRequest(kind=kind), "documents")
+        return [one for one in listed if one.key.startswith(self._currency)]
 
     def _content(self, kind: str, key: str) -> dict[str, Any]:
         answer = ask_leader(self._caller, config_pb2.GetDocumentRequest(kind=kind, key=key))
         return tomllib.loads(answer.document.body.decode())
-
-
-_PASSES_S = 1.0  # Trouble of the nodes that ends within this time is not reported.
-_Statuses = Mapping[str, GetStatusResponse | None]
 
 
 def of_host(root: Path) -> list[Finding]:
@@ -195,10 +185,10 @@ def of_local_cluster(layout: Layout) -> list[Finding]:
     ]
     is_running = any(processes.find_process(layout.pid_file(name)) for name in layout.services)
     found = [
-        *or_ok(list(checking.own_clock()), "clock", "synchronised"),
+        *or_ok(checking.own_clock(), "clock", "synchronised"),
         *checking.check_disk(layout.home / "data", checking.RESERVE_MIB_DEFAULT),
-        *or_ok(list(_certificates(layout)), "certificates", f"those in {layout.certificates} are valid"),
-        *or_ok(list(_key_files(layout)), "keys", "present, and closed to other users"),
+        *or_ok(_certificates(layout), "certificates", f"those in {layout.certificates} are valid"),
+        *or_ok(_key_files(layout), "keys", "present, and closed to other users"),
     ]
     if not is_running:
         text = "none is running, so backups, providers and settings were not checked"
@@ -207,7 +197,7 @@ def of_local_cluster(layout: Layout) -> list[Finding]:
 
 
 def of_remote_cluster(layout: Layout, plan: Plan | None) -> list[Finding]:
-    found = [*or_ok(list(_certificates(layout)), "certificates", "yours is valid"), *_of_nodes(layout)]
+    found = [*or_ok(_certificates(layout), "certificates", "yours is valid"), *_of_nodes(layout)]
     if plan is None:
         text = "clocks, jobs, workers, sessions, backups, providers and the hosts' certificates were not checked"
         return [*found, Finding(WARNING, "processes", text, "pass --plan, or run `kibubu doctor` on each host")]
@@ -224,7 +214,7 @@ def of_remote_cluster(layout: Layout, plan: Plan | None) -> list[Finding]:
         if not plan.hosts_of(name)
     ]
     clocks = {host: plan.address(host, "node", "metrics") for host in plan.hosts_of("node")}
-    found += or_ok(list(checking.clocks_apart(clocks)), "clock", "agrees with that of every node that answers")
+    found += or_ok(checking.clocks_apart(clocks), "clock", "agrees with that of every node that answers")
     return [*found, *findings_of(scrape(watched), is_whole_cluster=True, unprotected=PROBLEM)]
 
 
@@ -262,17 +252,15 @@ def _key_files(layout: Layout) -> Iterator[Finding]:
 def _of_nodes(layout: Layout) -> list[Finding]:
     try:
         with operator_caller(layout) as caller:
-            problems = wait_for_healthy_nodes(layout, caller, _PASSES_S)
+            problems = wait_for_healthy_nodes(layout, caller, _GRACE_S)
             statuses = node_statuses(layout, caller)
             is_watching = not problems and documents.read_fraud_mode(caller) == documents.WATCH
     except (KibubuError, OSError, ValueError) as error:
         return [Finding(PROBLEM, "nodes", f"cannot be asked: {error}", "check your certificate, and `kibubu status`")]
     remedy = "if it stays, see docs/operate/troubleshooting.md; restart no other node meanwhile"
     nodes = [Finding(PROBLEM, "nodes", problem.text, remedy) for problem in problems]
-    settings = [
-        Finding(PROBLEM, "settings", line, "correct the configuration, and restart that node")
-        for line in setting_lines(statuses)
-    ]
+    remedy = "correct the configuration, and restart that node"
+    settings = [Finding(PROBLEM, "settings", line, remedy) for line in setting_lines(statuses)]
     if is_watching:
         text = "the fraud model only watches, and stops no payment"
         settings.append(Finding(WARNING, "settings", text, "once you trust its scores, run `kibubu fraud mode decide`"))
@@ -300,6 +288,5 @@ def _of_service(layout: Layout, statuses: _Statuses) -> list[Finding]:
 def _disks(statuses: _Statuses) -> Iterator[Finding]:
     for node_id, status in statuses.items():
         if status is not None and status.storage_free_bytes:  # Release 0.1.0 does not report it.
-            yield checking.check_room(
-                f"the data folder of {node_id}", status.storage_free_bytes, checking.RESERVE_MIB_DEFAULT
-            )
+            folder = f"the data folder of {node_id}"
+            yield checking.check_room(folder, status.storage_free_bytes, checking.RESERVE_MIB_DEFAULT)

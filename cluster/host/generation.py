@@ -12,25 +12,18 @@ from pathlib import Path
 import tomli_w
 from msgspec.structs import replace
 
-from cluster.host import certificate_signing as requests
-from cluster.host import service_files
+from cluster.host import certificate_signing
 from cluster.host.bundle import Bundle, Manifest, digests_of, pack, unpack
 from cluster.host.ca_rotation import is_under_way
 from cluster.host.keys import master_key_of, require_hsm_settings
 from cluster.host.plan import OWN, Plan, check_rules
 from cluster.host.plan_state import PlanState, put, read_record, write_record
-from cluster.host.service_files import PRIVILEGED_PORT_MAX, configuration, files_of, system_files
+from cluster.host.service_files import PRIVILEGED_PORT_MAX, configuration, files_of, monitoring_files, system_files
 from cluster.host.services import HostError
 from cluster.profile.files import check_profile
+from kibubu_shared.admin.access import certificates
 from kibubu_shared.admin.access.certificate_authority import folder_lock
-from kibubu_shared.admin.access.certificates import (
-    ensure_certificates,
-    ensure_index_key,
-    ensure_master_key,
-    ensure_pin_key,
-    ensure_session_key,
-    tls_paths,
-)
+from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
 from kibubu_shared.admin.access.key_wrapping import KeyFolder
 from kibubu_shared.admin.layout import OPERATOR
 from kibubu_shared.admin.remote_layout import read_cluster_file
@@ -55,17 +48,15 @@ def make(plan: Plan, *, is_new: bool = False) -> GeneratedFiles:
         configuration(plan, host, service)  # Find mistakes in the plan before anything is written.
     warnings += check_rules(plan)
     with folder_lock(plan.folder):
-        record, made = _bring_keys(plan, is_new=is_new), GeneratedFiles(unplanned=_unplanned(plan), warnings=warnings)
+        record, made = _ensure_keys(plan, is_new=is_new), GeneratedFiles(unplanned=_unplanned(plan), warnings=warnings)
         if plan.file.authority == OWN:
-            ensure_certificates(plan.certificates, _to_keep_good(plan))
+            ensure_certificates(plan.certificates, _to_issue(plan))
         else:
-            made.requests = requests.write_requests(plan)
+            made.requests = certificate_signing.write_requests(plan)
         if all(tls_paths(plan.certificates, *one).cert.exists() for one in plan.certified):
-            files = {plan.bundle_file(host): _packed(plan, host, record) for host in plan.file.hosts}
+            files = {plan.bundle_file(host): _bundle_of(plan, host, record) for host in plan.file.hosts}
             made.written = [path for path, content in (files | _of_staff(plan)).items() if put(path, content)]
-            made.written += [
-                path for path, content in service_files.monitoring_files(plan).items() if put(path, content, 0o644)
-            ]
+            made.written += [path for path, content in monitoring_files(plan).items() if put(path, content, 0o644)]
     return made
 
 
@@ -87,7 +78,7 @@ def _check_profile(plan: Plan) -> list[str]:
     return warnings
 
 
-def _to_keep_good(plan: Plan) -> list[tuple[str, str]]:
+def _to_issue(plan: Plan) -> list[tuple[str, str]]:
     """Return the certificates to issue or renew.
 
     During a CA rotation, only missing ones: its steps replace the others.
@@ -97,7 +88,7 @@ def _to_keep_good(plan: Plan) -> list[tuple[str, str]]:
     return [one for one in plan.certified if not tls_paths(plan.certificates, *one).cert.exists()]
 
 
-def _bring_keys(plan: Plan, *, is_new: bool) -> PlanState:
+def _ensure_keys(plan: Plan, *, is_new: bool) -> PlanState:
     record, nodes = read_record(plan.folder), sorted(plan.hosts_of("node"))
     if record.has_begun and record.nodes and (record.cluster_id, record.nodes) != (plan.file.cluster_id, nodes):
         raise HostError(
@@ -114,14 +105,14 @@ def _bring_keys(plan: Plan, *, is_new: bool) -> PlanState:
             f"copy of this folder{'. For a cluster that does not exist yet, pass --new' * is_first}"
         )
     if is_new and is_first:
-        ensure_master_key(plan.master_key_file)
+        certificates.ensure_master_key(plan.master_key_file)
     record = replace(record, master_key=master_key_of(plan))
-    ensure_pin_key(plan.pin_key_file)
+    certificates.ensure_pin_key(plan.pin_key_file)
     keys = KeyFolder(plan.folder)
     if any(keys.label(kind) for kind in keys.kinds):
         require_hsm_settings(plan)
-    ensure_session_key(plan.session_key_file)
-    ensure_index_key(plan.pin_key_file.parent)
+    certificates.ensure_session_key(plan.session_key_file)
+    certificates.ensure_index_key(plan.pin_key_file.parent)
     if plan.file.authority == OWN:
         ensure_certificates(plan.certificates, [])
     record = replace(record, origin=record.origin or secrets.token_hex(8), cluster_id=plan.file.cluster_id, nodes=nodes)
@@ -141,7 +132,7 @@ def _unplanned(plan: Plan) -> list[str]:
     return [f"{role}/{name}" for role, name in before if (role, name) not in plan.certified]
 
 
-def _packed(plan: Plan, host: str, record: PlanState) -> bytes:
+def _bundle_of(plan: Plan, host: str, record: PlanState) -> bytes:
     services = plan.services_of(host)
     privileged = [one for one in services if plan.lowest_port(host, one) <= PRIVILEGED_PORT_MAX]
     files = {path: text.encode() for path, text in system_files(services, privileged).items()}

@@ -32,16 +32,17 @@ from kibubu_shared.process.key_formats import (
     pin_fingerprints_in,
 )
 
-# Reads from their metrics which CAs, PIN keys and master key the running processes use.
-#
-# The files on a host prove nothing, because a process may have refused to load them.
-
 ANSWER_S_MAX, ANSWER_BYTES_MAX = 10.0, 16 << 20
 _POLL_S = 0.3
 
 
 @dataclass(frozen=True, slots=True)
 class KeysInUse:
+    """The CAs, PIN keys and master key that a running process reports in its metrics.
+
+    The files on a host prove nothing, because a process may have refused to load them.
+    """
+
     host: str
     service: str
     role: str
@@ -82,6 +83,14 @@ def require_keys_in_use(find_obstacles: Callable[[], list[str]], wait_s: float, 
         if time.monotonic() >= end_s:
             raise HostError("\n  ".join([advice, *obstacles]))
         time.sleep(_POLL_S)
+
+
+def _nodes(plan: Plan) -> list[KeysInUse]:
+    return [one for one in read_keys_in_use(plan) if one.role == NODE]
+
+
+def _require_of_nodes(plan: Plan, obstacle: Callable[[KeysInUse], str], wait_s: float, advice: str) -> None:
+    require_keys_in_use(lambda: [f"{one} {why}" for one in _nodes(plan) if (why := obstacle(one))], wait_s, advice)
 
 
 def metrics_at(address: str) -> str:
@@ -141,17 +150,10 @@ def add_pin_key(plan: Plan, wait_s: float) -> str:
     its bundle would not start again.
     """
     with folder_lock(plan.pin_key_file.parent):
-        newest, successor = _newest_pin_key(plan), secrets.token_bytes(PIN_KEY_BYTES)
-
-        def obstacles() -> list[str]:
-            nodes = (one for one in read_keys_in_use(plan) if one.role == NODE)
-            return [f"{one} {why}" for one in nodes if (why := one.trouble or _of_pin_key(one, newest))]
-
-        require_keys_in_use(
-            obstacles, wait_s, "no new PIN key was made: first every node must use this folder's PIN key"
-        )
-        KeyFolder(plan.folder).add(KeyKind.PIN, successor)
-    return fingerprint_of(successor)
+        newest = _newest_pin_key(plan)
+        advice = "no new PIN key was made: first every node must use this folder's PIN key"
+        _require_of_nodes(plan, lambda one: one.trouble or _of_pin_key(one, newest), wait_s, advice)
+        return _append_key(plan.folder, KeyKind.PIN)
 
 
 def master_key_of(plan: Plan) -> str:
@@ -183,17 +185,11 @@ def add_master_key(plan: Plan, wait_s: float) -> str:
 
     Every node must be running without a master key. Otherwise this folder may be a copy from before the key was made.
     """
-
-    def obstacles() -> list[str]:
-        nodes = (one for one in read_keys_in_use(plan) if one.role == NODE)
-        return [f"{one} {why}" for one in nodes if (why := one.failure or _of_master_key(one, ()))]
-
     with folder_lock(plan.master_key_file.parent):
         if not master_key_of(plan):
-            require_keys_in_use(
-                obstacles, wait_s, "no master key was created: every node must be running, and have none yet"
-            )
-            _append_master_key(plan.folder)
+            advice = "no master key was created: every node must be running, and have none yet"
+            _require_of_nodes(plan, lambda one: one.failure or _of_master_key(one, ()), wait_s, advice)
+            _append_key(plan.folder, KeyKind.MASTER)
         return master_key_of(plan)
 
 
@@ -206,18 +202,15 @@ def rotate_master_key(plan: Plan, wait_s: float) -> str:
         if not (held := _master_keys_of(plan)):
             raise HostError("PLAN: has no master key to rotate; create one with `kibubu host master-key`")
 
-        def nodes() -> list[KeysInUse]:
-            return [one for one in read_keys_in_use(plan) if one.role == NODE]
-
         def obstacle(one: KeysInUse) -> str:
             is_old = one.is_master_key_rotating is None
             return one.failure or ("runs an older release: upgrade it" if is_old else _of_master_key(one, held))
 
-        if any(one.master_key in held[:-1] for one in nodes()):
+        if any(one.master_key in held[:-1] for one in _nodes(plan)):
             return held[-1]
         advice = "no new master key was made: first every node must use this folder's master key"
-        require_keys_in_use(lambda: [f"{one} {why}" for one in nodes() if (why := obstacle(one))], wait_s, advice)
-        return _append_master_key(plan.folder)
+        _require_of_nodes(plan, obstacle, wait_s, advice)
+        return _append_key(plan.folder, KeyKind.MASTER)
 
 
 def rotate_local_master_key(layout: Layout) -> str:
@@ -225,12 +218,12 @@ def rotate_local_master_key(layout: Layout) -> str:
     if not layout.master_key_file.exists():
         raise HostError(f"{layout.master_key_file} is missing, so there is no master key to rotate")
     with folder_lock(layout.master_key_file.parent):
-        return _append_master_key(layout.home)
+        return _append_key(layout.home, KeyKind.MASTER)
 
 
-def _append_master_key(folder: Path) -> str:
-    key = secrets.token_bytes(MASTER_KEY_BYTES)
-    KeyFolder(folder).add(KeyKind.MASTER, key)
+def _append_key(folder: Path, kind: KeyKind) -> str:
+    key = secrets.token_bytes(PIN_KEY_BYTES if kind is KeyKind.PIN else MASTER_KEY_BYTES)
+    KeyFolder(folder).add(kind, key)
     return fingerprint_of(key)
 
 
@@ -254,10 +247,8 @@ def _of_master_key(one: KeysInUse, held: tuple[str, ...]) -> str:
 def _of_authority(plan: Plan, one: KeysInUse) -> str:
     authorities = trusted(plan.certificates)
     signers = signers_of(read_certificates(tls_paths(plan.certificates, one.role, one.host).cert), authorities)
-    is_same = (set(one.authorities), one.signers) == (
-        set(map(authority_id, authorities)),
-        set(map(authority_id, signers)),
-    )
+    signer_ids = set(map(authority_id, signers))
+    is_same = set(one.authorities) == set(map(authority_id, authorities)) and one.signers == signer_ids
     return "" if is_same else "trusts other CAs than this folder: install its bundle"
 
 
@@ -268,11 +259,9 @@ def _of_pin_key(one: KeysInUse, newest: str) -> str:
         return f"lacks the PIN key {newest}: install its bundle"
     if list(one.pin_keys)[-1] != newest:
         return "has a newer PIN key than this folder, which is an old copy"
-    return (
-        ""
-        if one.pin_keys[newest]
-        else f"has the PIN key {newest}, which is used once all nodes are running and have it"
-    )
+    if not one.pin_keys[newest]:
+        return f"has the PIN key {newest}, which is used once all nodes are running and have it"
+    return ""
 
 
 def _newest_pin_key(plan: Plan) -> str:

@@ -30,6 +30,7 @@ _EXPIRIES = (
     ("kibubu_https_expires_timestamp_seconds", "an HTTPS certificate", HTTPS_LEFT_S_MIN,
      "replace the files that its `https.cert` and `https.key` name"),
 )  # fmt: skip
+_PROVIDERS = ("kibubu_connector_breaker_open", "kibubu_partner_prepaid_minor", "kibubu_sms_oldest_seconds")
 _WORKERS = {
     "kibubu_review_compliance_timestamp_seconds": "compliance worker",
     "kibubu_review_index_timestamp_seconds": "search index",
@@ -71,6 +72,9 @@ class Metrics:
     def of(self, name: str) -> list[Sample]:
         return self._samples.get(name, [])
 
+    def nonzero(self, name: str) -> list[Sample]:
+        return [sample for sample in self.of(name) if sample.value]
+
     def highest(self, name: str) -> float:
         return max((sample.value for sample in self.of(name)), default=0)
 
@@ -78,9 +82,7 @@ class Metrics:
 def scrape(processes: Sequence[Process]) -> Metrics:
     with ThreadPoolExecutor() as threads:
         answers = threads.map(releases.metrics_at, [process.address for process in processes])
-        return Metrics(
-            {process: answer[0] if answer else None for process, answer in zip(processes, answers, strict=True)}
-        )
+    return Metrics({process: answer[0] if answer else None for process, answer in zip(processes, answers, strict=True)})
 
 
 def findings_of(metrics: Metrics, *, is_whole_cluster: bool, unprotected: str = WARNING) -> list[Finding]:
@@ -92,30 +94,26 @@ def findings_of(metrics: Metrics, *, is_whole_cluster: bool, unprotected: str = 
         Finding(PROBLEM, "processes", f"{one.name} does not answer at {one.address}", one.remedy)
         for one in metrics.silent
     ]
-    found = [
-        *or_ok(silent, "processes", f"all {metrics.process_count} answer"),
-        *_certificates(metrics),
-        *_encryption(metrics),
-    ]
-    if metrics.of("kibubu_backup_timestamp_seconds"):
-        of_ledger = list(_backups(metrics, unprotected, is_whole_cluster=is_whole_cluster))
-        found += or_ok(of_ledger, "backups", "the ledger's is recent, and was read back")
-    for name, findings, topic, text in (
-        ("kibubu_review_backup_timestamp_seconds", _console_backups(metrics, unprotected), "backups",
+    found = or_ok(silent, "processes", f"all {metrics.process_count} answer")
+    found += [*_certificates(metrics), *_encryption(metrics)]
+    for names, findings, topic, text in (
+        (["kibubu_backup_timestamp_seconds"], _backups(metrics, unprotected, is_whole_cluster=is_whole_cluster),
+         "backups", "the ledger's is recent, and was read back"),
+        (["kibubu_review_backup_timestamp_seconds"], _unique(_console_backups(metrics, unprotected)), "backups",
          "the console's is recent, and was read back"),
-        ("kibubu_review_users_info", _console(metrics), "console", "has a user and a sanctions list"),
-        ("kibubu_job_paused", _jobs(metrics), "jobs", "none is paused, late or failing"),
-        ("kibubu_ussd_store_down_info", _sessions(metrics), "sessions", "the USSD edges can store them"),
+        (["kibubu_review_users_info"], _console(metrics), "console", "has a user and a sanctions list"),
+        (["kibubu_job_paused"], _unique(_jobs(metrics)), "jobs", "none is paused, late or failing"),
+        (["kibubu_ussd_store_down_info"], _unique(_sessions(metrics)), "sessions", "the USSD edges can store them"),
+        (_WORKERS, _workers(metrics, is_whole_cluster=is_whole_cluster), "workers", "up to date"),
+        (_PROVIDERS, _providers(metrics), "providers", "no failures or low balances are reported"),
     ):  # fmt: skip
-        if metrics.of(name):
-            found += or_ok(list(dict.fromkeys(findings)), topic, text)
-    if any(map(metrics.of, _WORKERS)):
-        found += or_ok(list(_workers(metrics, is_whole_cluster=is_whole_cluster)), "workers", "up to date")
-    if any(
-        map(metrics.of, ("kibubu_connector_breaker_open", "kibubu_partner_prepaid_minor", "kibubu_sms_oldest_seconds"))
-    ):
-        found += or_ok(list(_providers(metrics)), "providers", "no failures or low balances are reported")
+        if any(map(metrics.of, names)):
+            found += or_ok(findings, topic, text)
     return found
+
+
+def _unique(findings: Iterator[Finding]) -> Iterator[Finding]:
+    yield from dict.fromkeys(findings)
 
 
 def _certificates(metrics: Metrics) -> Iterator[Finding]:
@@ -124,10 +122,9 @@ def _certificates(metrics: Metrics) -> Iterator[Finding]:
             if (left_s := one.value - time.time()) < left_s_min:
                 text = f"{one.process} uses {noun} that is valid until {datetime.fromtimestamp(one.value, UTC):%F}"
                 yield Finding(WARNING if left_s > 0 else PROBLEM, "certificates", text, remedy)
-    for one in metrics.of("kibubu_file_refused"):
-        if one.value:
-            text = f"{one.process} has refused its new files of `{one.labels['setting']}`"
-            yield Finding(PROBLEM, "certificates", text, "its log says why; correct the files before it next starts")
+    for one in metrics.nonzero("kibubu_file_refused"):
+        text = f"{one.process} has refused its new files of `{one.labels['setting']}`"
+        yield Finding(PROBLEM, "certificates", text, "its log says why; correct the files before it next starts")
 
 
 def _encryption(metrics: Metrics) -> Iterator[Finding]:
@@ -143,9 +140,8 @@ def _backups(metrics: Metrics, unprotected: str, *, is_whole_cluster: bool) -> I
     # An old backup is still complete if the ledger has not changed since.
     is_complete = metrics.highest("kibubu_backup_checked_position") >= metrics.highest("kibubu_raft_applied_position")
     if metrics.highest("kibubu_backup_store_damaged"):
-        yield Finding(
-            PROBLEM, "backups", "the store has damaged copies", "run `kibubu backups repair` on a node's host"
-        )
+        remedy = "run `kibubu backups repair` on a node's host"
+        yield Finding(PROBLEM, "backups", "the store has damaged copies", remedy)
     elif metrics.highest("kibubu_backup_failed"):
         yield Finding(WARNING, "backups", "a node's last backup failed", "read `kibubu logs backup` on its host")
     if not taken_s:
@@ -181,7 +177,7 @@ def _console(metrics: Metrics) -> Iterator[Finding]:
 
 def _jobs(metrics: Metrics) -> Iterator[Finding]:
     remedy = "run `kibubu job list`, and read the node's log: docs/operate/jobs.md"
-    failed = [(one.labels["name"], one.process) for one in metrics.of("kibubu_job_failures_total") if one.value]
+    failed = [(one.labels["name"], one.process) for one in metrics.nonzero("kibubu_job_failures_total")]
     for name, process in failed:
         yield Finding(WARNING, "jobs", f"{name} has failed since {process} started", remedy)
     for one in metrics.of("kibubu_job_step_seconds"):
@@ -189,10 +185,10 @@ def _jobs(metrics: Metrics) -> Iterator[Finding]:
         if one.value > (WORK_LAG_S_MAX if (name, one.process) in failed else DAILY_RUN_S_MAX):
             text = f"{name} of {one.process} has finished no step for {one.value / 60:,.0f} minutes"
             yield Finding(PROBLEM, "jobs", text, remedy)
-    for name in (one.labels["name"] for one in metrics.of("kibubu_job_paused") if one.value):
+    for name in (one.labels["name"] for one in metrics.nonzero("kibubu_job_paused")):
         yield Finding(WARNING, "jobs", f"{name} is paused", f"when it is safe, run `kibubu job resume {name}`")
     # A former leader keeps the due times that it last saw.
-    leaders = {one.process for one in metrics.of("kibubu_raft_role") if one.value and one.labels["role"] == "leader"}
+    leaders = {one.process for one in metrics.nonzero("kibubu_raft_role") if one.labels["role"] == "leader"}
     for one in metrics.of("kibubu_job_due_timestamp_seconds"):
         if one.process in leaders and time.time() - one.value > DAILY_RUN_S_MAX:
             text = f"the daily run of {one.labels['name']} in {one.labels['currency']} is over three hours late"
@@ -213,17 +209,15 @@ def _workers(metrics: Metrics, *, is_whole_cluster: bool) -> Iterator[Finding]:
 
 
 def _sessions(metrics: Metrics) -> Iterator[Finding]:
-    for one in metrics.of("kibubu_ussd_store_down_info"):
-        if one.value:
-            remedy = "check the Redis in its `sessions.redis_url`, and the password"
-            yield Finding(PROBLEM, "sessions", f"{one.process} cannot write to its session store", remedy)
+    for one in metrics.nonzero("kibubu_ussd_store_down_info"):
+        remedy = "check the Redis in its `sessions.redis_url`, and the password"
+        yield Finding(PROBLEM, "sessions", f"{one.process} cannot write to its session store", remedy)
 
 
 def _providers(metrics: Metrics) -> Iterator[Finding]:
-    for one in metrics.of("kibubu_connector_breaker_open"):
-        if one.value:
-            text = f"calls to {one.labels['partner']} keep failing, so the connector has paused them"
-            yield Finding(PROBLEM, "providers", text, f"read the log of {one.process}, and contact the partner")
+    for one in metrics.nonzero("kibubu_connector_breaker_open"):
+        text = f"calls to {one.labels['partner']} keep failing, so the connector has paused them"
+        yield Finding(PROBLEM, "providers", text, f"read the log of {one.process}, and contact the partner")
     limits = {_partner(one): one.value for one in metrics.of("kibubu_partner_prepaid_low_minor")}
     balances = {_partner(one): one.value for one in metrics.of("kibubu_partner_prepaid_minor")}
     for (partner, currency), balance_minor in balances.items():

@@ -6,7 +6,7 @@ import difflib
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, Any
 from urllib.parse import urlsplit
 
 from msgspec import Meta, field
@@ -38,6 +38,9 @@ _Machine = Annotated[
     str, Meta(pattern=r"\A[A-Za-z0-9][A-Za-z0-9._-]{0,252}\Z", title="a DNS name or an IPv4 address, without a port")
 ]
 _Settings = Annotated[dict[str, dict[str, Any]], Meta(title="a table for each service")]
+SELF_CONTAINED_GATEWAYS = ("africastalking", "safaricom", "hubtel")  # Each request carries the whole session.
+_Conflict = tuple[list[str], str]  # The hosts concerned, and the message.
+_REDIS, _DATABASE = "sessions.redis_url", "database.url"
 
 
 class Host(Table, frozen=True, forbid_unknown_fields=True):
@@ -236,30 +239,21 @@ def _broken_rule(service_name: str, key: str, value: Any) -> str:
     return ""
 
 
-SELF_CONTAINED_GATEWAYS = ("africastalking", "safaricom", "hubtel")  # Each request carries the whole session.
-_REDIS, _DATABASE = "sessions.redis_url", "database.url"
-
-
-class _Conflict(NamedTuple):
-    service_name: str
-    hosts: list[str]
-    message: str
-
-
 def check_rules(plan: Plan) -> list[str]:
     """Raise HostError if the plan's services cannot work together. Return warnings.
 
     Release 0.2.0 did not check these rules, and its clusters may rely on a proxy that keeps each session on one host.
     Services that such a cluster already has therefore get only a warning, so that it can still renew its certificates.
     """
-    record, warnings = read_record(plan.folder), []
-    is_older = plan.cluster_file.exists() and not record.has_safe_defaults
-    for conflict in (*_of_edges(plan), *_of_consoles(plan), *_of_connectors(plan)):
-        role = SERVICES[conflict.service_name].role
-        is_known = all(tls_paths(plan.certificates, role, host).cert.exists() for host in conflict.hosts)
-        if not (is_older and is_known and conflict.service_name != "connectors"):
-            raise HostError(conflict.message)
-        warnings.append(conflict.message)
+    is_older = not read_record(plan.folder).has_safe_defaults and plan.cluster_file.exists()
+    warnings = []
+    for service_name, conflicts in (("edge", [*_of_edges(plan)]), ("review", [*_of_consoles(plan)])):
+        role = SERVICES[service_name].role
+        for hosts, message in conflicts:
+            if not (is_older and all(tls_paths(plan.certificates, role, host).cert.exists() for host in hosts)):
+                raise HostError(message)
+            warnings.append(message)
+    _check_connectors(plan)
     return [*warnings, *_unshared(plan, "edge", _REDIS), *_unshared(plan, "review", _DATABASE)]
 
 
@@ -306,19 +300,17 @@ def _of_edges(plan: Plan) -> Iterator[_Conflict]:
         if len(hosts) == 1 or not (lacking := _lacking(plan, hosts, "edge", _REDIS)):
             continue
         if gateway not in SELF_CONTAINED_GATEWAYS and not (gateway == "smpp" and _bridges_keep_to_one_edge(plan)):
-            yield _Conflict(
-                "edge",
-                hosts,
+            message = (
                 f"settings.edge.{_REDIS}: missing for {', '.join(lacking)}. The gateway {gateway} sends only the "
-                f"latest input, so a session ends when it reaches another edge. {remedy}, or run only one edge",
+                f"latest input, so a session ends when it reaches another edge. {remedy}, or run only one edge"
             )
+            yield hosts, message
         elif strict := [host for host in lacking if plan.own_settings(host, "edge").get("refuse_dialled_pin")]:
-            yield _Conflict(
-                "edge",
-                hosts,
+            message = (
                 f"settings.edge.refuse_dialled_pin: the edge on {strict[0]} would refuse the PIN of a session that "
-                f"began at another edge. {remedy}, or remove the setting",
+                f"began at another edge. {remedy}, or remove the setting"
             )
+            yield hosts, message
 
 
 def _bridges_keep_to_one_edge(plan: Plan) -> bool:
@@ -334,24 +326,21 @@ def _bridges_keep_to_one_edge(plan: Plan) -> bool:
 def _of_consoles(plan: Plan) -> Iterator[_Conflict]:
     hosts = plan.hosts_of("review")
     if len(hosts) > 1 and (lacking := _lacking(plan, hosts, "review", _DATABASE)):
-        yield _Conflict(
-            "review",
-            hosts,
+        message = (
             f"settings.review.{_DATABASE}: missing for {', '.join(lacking)}. With SQLite, each console would have its "
             "own logins, audit log and compliance cases. Set it to a PostgreSQL database that all consoles share "
-            "(docs/operate/console-database.md), or run only one console",
+            "(docs/operate/console-database.md), or run only one console"
         )
+        yield hosts, message
 
 
-def _of_connectors(plan: Plan) -> Iterator[_Conflict]:
+def _check_connectors(plan: Plan) -> None:
     for partner, hosts in _hosts_by_name(plan, "connectors", "partners").items():
         kinds = [plan.own_settings(host, "connectors").get(f"partners.{partner}.kind") for host in hosts]
         key = f"partners.{partner}.other_connectors"
         if len(hosts) > 1 and "fspiop" in kinds and (lacking := _lacking(plan, hosts, "connectors", key)):
-            yield _Conflict(
-                "connectors",
-                hosts,
+            raise HostError(
                 f"settings.connectors.{key}: missing for {', '.join(lacking)}. A callback from {partner} can reach "
                 "another connector than the one that waits for it. List the URL of every connector's inbound.listen, "
-                "or run only one connector",
+                "or run only one connector"
             )

@@ -15,6 +15,9 @@ from kibubu_shared.admin.layout import PORT_BASE_DEFAULT, Layout
 
 RECORD = "record.json"
 INSTALL_BUNDLES_HINT = "run `kibubu host make`, and install the bundles"
+_MODEL_FILES = ("model.cbm", "card.json")
+_NAME_DIGITS = 16
+_OFFERED = Path("models/offered")
 
 
 class PlanState(msgspec.Struct):
@@ -56,11 +59,6 @@ def put(path: Path, content: bytes, mode: int = 0o600) -> bool:
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
     write_atomically(path, content, mode)
     return True
-
-
-_MODEL_FILES = ("model.cbm", "card.json")
-_NAME_DIGITS = 16
-_OFFERED = Path("models/offered")
 
 
 def model_place(model: Path) -> str:

@@ -21,9 +21,8 @@ _SESSION_KEY, _ANALYSTS, _PEOPLE = "session.key", "analysts.json", "people.json"
 
 def files_of(plan: Plan, host: str, service: Service) -> dict[str, bytes]:
     """Return the contents of a service's files, by their names in its folder."""
-    return configuration(plan, host, service) | {
-        name: path.read_bytes() for name, path in _sources(plan, host, service).items()
-    }
+    files = configuration(plan, host, service)
+    return files | {name: path.read_bytes() for name, path in _sources(plan, host, service).items()}
 
 
 def configuration(plan: Plan, host: str, service: Service) -> dict[str, bytes]:
@@ -97,11 +96,7 @@ def _of_console(plan: Plan) -> Values:
 def _of_node(plan: Plan, host: str) -> Values:
     nodes, sidecars = plan.hosts_of("node"), plan.hosts_of("fraud")
     peers = [
-        {
-            "node_id": peer,
-            "peer_address": plan.address(peer, "node", "peer"),
-            "api_address": plan.address(peer, "node", "api"),
-        }
+        {"node_id": peer, **{f"{one}_address": plan.address(peer, "node", one) for one in ("peer", "api")}}
         for peer in nodes
         if peer != host
     ]
@@ -135,9 +130,8 @@ def _sources(plan: Plan, host: str, service: Service) -> dict[str, Path]:
         case "review":
             keys = plan.pin_key_file.parent
             sources[INDEX_KEY] = keys / INDEX_KEY
-            logins = [
-                path for form in ("analysts/[!.]*", _ANALYSTS, "people/[!.]*", _PEOPLE) for path in keys.glob(form)
-            ]
+            patterns = ("analysts/[!.]*", _ANALYSTS, "people/[!.]*", _PEOPLE)
+            logins = [path for pattern in patterns for path in keys.glob(pattern)]
             sources |= {str(path.relative_to(keys)): path for path in sorted(logins)}
     return sources
 
@@ -206,10 +200,11 @@ def system_files(services: Sequence[Service], on_privileged_ports: Container[Ser
         for one in services
     }
     if NODE in services:
-        files |= {UNITS / "kibubu-backup.service": _backup_unit(), UNITS / "kibubu-backup.timer": _BACKUP_TIMER}
-    if _CONSOLE in services:
-        name = "kibubu-console-backup"
-        files |= {UNITS / f"{name}.service": _console_backup_unit(), UNITS / f"{name}.timer": _BACKUP_TIMER}
+        arguments = f"node.backups --config {NODE.config_file} --work {DATA}/backup"
+        files |= _backup_units(NODE, "backup", "backup", arguments, f"{NODE.data} -/var/backups/kibubu", "backup")
+    if _CONSOLE in services:  # It has its own repository, so that its user never holds the key to the ledger's.
+        arguments, writable = f"console.maintenance --config {_CONSOLE.config_file}", "-/var/backups/kibubu-console"
+        files |= _backup_units(_CONSOLE, "console-backup", "backup of the console", arguments, writable, _CONSOLE.name)
     return files | {
         UNITS / "kibubu.target": _target(services),
         SYSUSERS: "".join(f'u {one.user} - "Kibubu {one.title}" {one.data}\n' for one in services),
@@ -255,41 +250,24 @@ StateDirectory=kibubu/{service.name}
 {_SANDBOX}"""
 
 
-def _backup_unit() -> str:
-    return f"""{_UNIT_HEAD}[Unit]
-Description=Kibubu backup
+def _backup_units(owner: Service, name: str, title: str, arguments: str, writable: str, state: str) -> dict[Path, str]:
+    """Return the service and the timer of a scheduled backup. `state` names its folder in /var/lib/kibubu."""
+    service = f"""{_UNIT_HEAD}[Unit]
+Description=Kibubu {title}
 Wants=network-online.target
 After=network-online.target
 
 [Service]
 Type=oneshot
-EnvironmentFile={ETC}/backup.env
-ExecStart={_PYTHON} -m node.backups --config {NODE.config_file} --work {DATA}/backup store
-SyslogIdentifier=kibubu-backup
+EnvironmentFile={ETC}/{name}.env
+ExecStart={_PYTHON} -m {arguments} store
+SyslogIdentifier=kibubu-{name}
 Nice=10
-ReadWritePaths={NODE.data} -/var/backups/kibubu
-StateDirectory=kibubu/backup
-{_identity(NODE)}
+ReadWritePaths={writable}
+StateDirectory=kibubu/{state}
+{_identity(owner)}
 {_SANDBOX}"""
-
-
-def _console_backup_unit() -> str:
-    """Return the unit. It has its own repository, so that the console's user never holds the key to the ledger's."""
-    return f"""{_UNIT_HEAD}[Unit]
-Description=Kibubu backup of the console
-Wants=network-online.target
-After=network-online.target
-
-[Service]
-Type=oneshot
-EnvironmentFile={ETC}/console-backup.env
-ExecStart={_PYTHON} -m console.maintenance --config {_CONSOLE.config_file} store
-SyslogIdentifier=kibubu-console-backup
-Nice=10
-ReadWritePaths=-/var/backups/kibubu-console
-StateDirectory=kibubu/{_CONSOLE.name}
-{_identity(_CONSOLE)}
-{_SANDBOX}"""
+    return {UNITS / f"kibubu-{name}.service": service, UNITS / f"kibubu-{name}.timer": _BACKUP_TIMER}
 
 
 def _target(services: Sequence[Service]) -> str:
