@@ -25,6 +25,10 @@ from kibubu_shared.process import extras
 from kibubu_shared.process.config import ConfigError
 from ussd_edge.menu_config import check_menu
 
+USUAL_FILE = Path("profile.toml")
+STANDARD_MENU = "standard-menu"  # This marker file gives a home without a profile the short menu.
+PROFILES = Path(__file__).parents[1] / "samples" / "profiles"
+
 
 def check_profile(profile: Profile, say: Say = lambda _: None) -> None:
     """Raises ProfileError."""
@@ -60,10 +64,6 @@ def _document_errors(profile: Profile, say: Say) -> dict[str, str]:
     for line in dict.fromkeys(done.stderr.splitlines()):  # such as a tariff that can be exploited
         say(f"warning: {line}")
     return dict(json.loads(done.stdout))
-
-
-USUAL_FILE = Path("profile.toml")
-STANDARD_MENU = "standard-menu"  # This marker file gives a home without a profile the short menu.
 
 
 def profile_of_home(layout: Layout) -> Profile | None:
@@ -114,9 +114,6 @@ def link_profile(layout: Layout, path: Path | None) -> None:
     (link := layout.profile_link.with_suffix(".new")).unlink(missing_ok=True)
     link.symlink_to(path)
     link.replace(layout.profile_link)
-
-
-PROFILES = Path(__file__).parents[1] / "samples" / "profiles"
 
 
 def has_sample(operator: Operator) -> bool:

@@ -42,6 +42,22 @@ _CLOSING: Documents = {
 }
 PRODUCTS = (*TARIFF_TABLES, *_CLOSING)
 _REDEEM = "redeem_voucher"
+Content = dict[str, Any]
+DATE_FIELDS = {"tariff": "effective_date"} | dict.fromkeys(
+    ("savings", "overdraft", "standing_orders", "qr", "protection"), "effective"
+)
+_FRAUD = ("fraud_rules", "fraud_thresholds")
+_KINDS = ("customers", "statements", *_FRAUD, *DATE_FIELDS)  # The limits are stored before the prices.
+# The validators' messages that speak of Python's types and values, and their wording in a profile's errors.
+_REWORDED = {
+    r"Expected `(?:int|float)` <= ": "must be at most ",
+    r"Expected `(?:int|float)` >= ": "must be at least ",
+    r"Expected `int`, got `str`": "must be a whole number without quotes",
+    r"Expected `int`, got `\w+`": "must be a whole number",
+    r"Expected `bool`, got `\w+`": "must be true or false",
+    r"(must .*), is None\Z": r"missing, \1",
+}
+_Names = Annotated[tuple[str, ...], Meta(title="a list of texts")]
 
 
 def check_products(products: Collection[str], documents: Documents) -> None:
@@ -95,24 +111,6 @@ def _taxes_without(taxes: list[Any], unpriced: Collection[str]) -> Iterator[Any]
 
 def _without(table: dict[str, Any], keys: Collection[str]) -> dict[str, Any]:
     return {key: value for key, value in table.items() if key not in keys}
-
-
-Content = dict[str, Any]
-DATE_FIELDS = {"tariff": "effective_date"} | dict.fromkeys(
-    ("savings", "overdraft", "standing_orders", "qr", "protection"), "effective"
-)
-_FRAUD = ("fraud_rules", "fraud_thresholds")
-_KINDS = ("customers", "statements", *_FRAUD, *DATE_FIELDS)  # The limits are stored before the prices.
-# The validators' messages that speak of Python's types and values, and their wording in a profile's errors.
-_REWORDED = {
-    r"Expected `(?:int|float)` <= ": "must be at most ",
-    r"Expected `(?:int|float)` >= ": "must be at least ",
-    r"Expected `int`, got `str`": "must be a whole number without quotes",
-    r"Expected `int`, got `\w+`": "must be a whole number",
-    r"Expected `bool`, got `\w+`": "must be true or false",
-    r"(must .*), is None\Z": r"missing, \1",
-}
-_Names = Annotated[tuple[str, ...], Meta(title="a list of texts")]
 
 
 class ProfileError(ConfigError):

@@ -29,20 +29,28 @@ from kibubu_client.currencies import BY_NUMBER
 from kibubu_shared.admin.access.certificate_authority import write_atomically
 from node.ledger.records import TransferFlag
 
-# Turns events of the change feed into CloudEvents 1.0 in the structured JSON format.
-#
-# An event that has two parties becomes two messages, one keyed by each account, because a broker orders messages only
-# within a key. The fields are listed one by one, so that a new field of the feed can never reach a broker unnoticed.
-
 _Data = dict[str, Any]
 _EFFECTS = {TransferFlag.PENDING: "reserved", TransferFlag.VOID: "voided"}
 _KINDS: dict[int, str | None] = {
     one: enum_name(payments_pb2.PaymentKind.DESCRIPTOR, one) for one in payments_pb2.PaymentKind.values()
 }
+POSITION_MAX = 1 << 46
+GAP_POSITIONS_MIN = 8_192  # a restore skips this many positions for each second since the previous restore
+GAPS_MAX = 100
+_Position = Annotated[int, msgspec.Meta(ge=0, le=POSITION_MAX)]
+Place = tuple[_Position, Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)]]  # a log position, and an offset within it
+Gap = tuple[_Position, _Position]  # the first position without events, and the position of the next event
+_log = logging.getLogger("kibubu.publisher")
 
 
 @dataclass(frozen=True, slots=True)
 class EventWriter:
+    """Turns events of the change feed into CloudEvents 1.0 in the structured JSON format.
+
+    An event that has two parties becomes two messages, one keyed by each account, because a broker orders messages only
+    within a key. The fields are listed one by one, so that a new field of the feed can never reach a broker unnoticed.
+    """
+
     source: str
     has_personal_data: bool = False
     restore_count: int = 0  # keeps JetStream from dropping an event that a restore has brought back as a repeat
@@ -141,15 +149,6 @@ class PublisherMetrics:
             "How far the broker is behind the ledger; it also rises while the broker or the cluster is down",
             registry=registry,
         ).set_function(lambda: max(time.time() - self.complete_until_s, 0))
-
-
-POSITION_MAX = 1 << 46
-GAP_POSITIONS_MIN = 8_192  # a restore skips this many positions for each second since the previous restore
-GAPS_MAX = 100
-_Position = Annotated[int, msgspec.Meta(ge=0, le=POSITION_MAX)]
-Place = tuple[_Position, Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)]]  # a log position, and an offset within it
-Gap = tuple[_Position, _Position]  # the first position without events, and the position of the next event
-_log = logging.getLogger("kibubu.publisher")
 
 
 class Progress(msgspec.Struct, frozen=True):

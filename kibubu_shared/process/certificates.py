@@ -22,10 +22,11 @@ from prometheus_client import CollectorRegistry
 from prometheus_client.core import GaugeMetricFamily, Metric
 
 from kibubu_shared.process.config import ConfigError, Table
-from kibubu_shared.process.reloading import Reloadable
+from kibubu_shared.process.reloading import Reloadable, labelled_gauge
 from kibubu_shared.process.settings import OptionalPath
 
 ROLES_PROVED = b"# Every server proves its role."  # the same marker line as in kibubu_client/certificates.py
+_log = logging.getLogger("kibubu.process")
 _Form_co = TypeVar("_Form_co", covariant=True)
 
 
@@ -78,27 +79,16 @@ class _Collector:
         yield GaugeMetricFamily(
             "kibubu_certificate_expires_timestamp_seconds", "Expiry time of this process's certificate", _ends_s(source)
         )
-        yield GaugeMetricFamily(
-            "kibubu_authority_expires_timestamp_seconds",
-            "Expiry time of the CA that signed this process's certificate",
-            _authority_ends_s(source),
-        )
+        meaning = "Expiry time of the CA that signed this process's certificate"
+        yield GaugeMetricFamily("kibubu_authority_expires_timestamp_seconds", meaning, _authority_ends_s(source))
         checks_roles = ROLES_PROVED in source.pems.ca.splitlines()
         yield GaugeMetricFamily("kibubu_checks_server_role", "1 if this process verifies servers' roles", checks_roles)
-        trusted = GaugeMetricFamily(
-            "kibubu_authority_info", "Each trusted CA; 1 if it signed this process's certificate", labels=["authority"]
-        )
-        for authority, has_signed in source.authorities().items():
-            trusted.add_metric([authority], has_signed)
-        yield trusted
-        callers = GaugeMetricFamily(
-            "kibubu_caller_info",
-            "Each client that has called since the trusted CAs changed",
-            labels=["caller", "authority"],
-        )
-        for labels in sorted(source.callers()):
-            callers.add_metric(labels, 1)
-        yield callers
+        meaning = "Each trusted CA; 1 if it signed this process's certificate"
+        trusted = [([authority], has_signed) for authority, has_signed in source.authorities().items()]
+        yield labelled_gauge("kibubu_authority_info", meaning, ["authority"], trusted)
+        meaning = "Each client that has called since the trusted CAs changed"
+        callers = [(labels, 1) for labels in sorted(source.callers())]
+        yield labelled_gauge("kibubu_caller_info", meaning, ["caller", "authority"], callers)
 
 
 def _ends_s(source: TlsSource) -> float:
@@ -109,9 +99,6 @@ def _authority_ends_s(source: TlsSource) -> float:
     """Return when the CA that signed the certificate expires. If no trusted CA signed it, return the latest expiry."""
     authorities = source.signers() or x509.load_pem_x509_certificates(source.pems.ca)
     return max(one.not_valid_after_utc.timestamp() for one in authorities)
-
-
-_log = logging.getLogger("kibubu.process")
 
 
 class Https(Table, frozen=True, forbid_unknown_fields=True):
@@ -139,7 +126,7 @@ class ServerContext(ssl.SSLContext):
     def load(self, cert: Path, key: Path, issuers: Sequence[Issuers]) -> None:
         """Load the certificate, key and client CAs. Raise OSError or ValueError if they are unreadable or invalid."""
         self._cert, self._key, self._issuers = cert, key, issuers
-        self._take_up(self._read())
+        self._use(self._read())
 
     def wrap_bio(self, *args: Any, **options: Any) -> ssl.SSLObject:
         return self._newest.wrap_bio(*args, **options)
@@ -148,7 +135,7 @@ class ServerContext(ssl.SSLContext):
         try:
             if (found := self._read()) != self._in_use:
                 _check_usable(_certificates_in(self._cert)[0])
-                self._take_up(found)
+                self._use(found)
                 _log.info("reloaded the HTTPS certificate %s and the CAs for client certificates", self._cert)
             self.problem = ""
         except (OSError, ValueError, x509.InvalidVersion, x509.DuplicateExtension) as error:
@@ -159,7 +146,7 @@ class ServerContext(ssl.SSLContext):
     def _read(self) -> list[bytes]:
         return [path.read_bytes() for path in (self._cert, self._key, *(one.file for one in self._issuers))]
 
-    def _take_up(self, found: list[bytes]) -> None:
+    def _use(self, found: list[bytes]) -> None:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(self._cert, self._key, password="")  # never prompt for a password
         ends_s = _certificates_in(self._cert)[0].not_valid_after_utc.timestamp()

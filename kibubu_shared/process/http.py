@@ -56,16 +56,16 @@ class TimedHttpProtocol(HttpToolsProtocol):
         super().__init__(*args, **more)
         self._request_s = request_s
         self._silent = silent  # the connections that are waiting for their clients, longest idle first
-        self._ending: asyncio.TimerHandle | None = None
+        self._timeout: asyncio.TimerHandle | None = None
         self._head_bytes = 0
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
-        gathering: Any = _Gathering(transport, self.loop, self._closing)
-        super().connection_made(gathering)
+        combining: Any = _CombiningTransport(transport, self.loop, self._closing)
+        super().connection_made(combining)
         if (tls := transport.get_extra_info("ssl_object")) is not None:
             self.app_state = {**self.app_state, CLIENT_CERTIFICATE: tls.getpeercert(binary_form=True) or b""}
         self._silent[self] = None
-        self._end_after(self._request_s)
+        self._start_timeout(self._request_s)
         self._make_room()
 
     def _make_room(self) -> None:
@@ -80,7 +80,7 @@ class TimedHttpProtocol(HttpToolsProtocol):
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
         self._silent.pop(self, None)
-        self._end_never()
+        self._cancel_timeout()
 
     def data_received(self, data: bytes) -> None:
         super().data_received(data)
@@ -88,11 +88,11 @@ class TimedHttpProtocol(HttpToolsProtocol):
         if self._head_bytes > HEAD_BYTES_MAX:
             self.transport.abort()
         elif self._is_incomplete() or self.cycle.response_complete:
-            self._end_after(self._request_s)
+            self._start_timeout(self._request_s)
         else:
             self._silent.pop(self, None)
             if not self.flow.write_paused:
-                self._end_never()
+                self._cancel_timeout()
 
     def on_response_complete(self) -> None:
         super().on_response_complete()
@@ -101,13 +101,13 @@ class TimedHttpProtocol(HttpToolsProtocol):
 
     def pause_writing(self) -> None:
         super().pause_writing()
-        self._end_after(self.timeout_keep_alive)
+        self._start_timeout(self.timeout_keep_alive)
 
     def resume_writing(self) -> None:
         super().resume_writing()
-        self._end_never()
+        self._cancel_timeout()
         if self._is_incomplete():
-            self._end_after(self._request_s)
+            self._start_timeout(self._request_s)
 
     def _is_incomplete(self) -> bool:
         """Return whether the current request is incomplete, or no request has begun yet."""
@@ -118,27 +118,27 @@ class TimedHttpProtocol(HttpToolsProtocol):
 
     def _closing(self) -> None:
         if self.transport.get_write_buffer_size():
-            self._end_after(self.timeout_keep_alive)
+            self._start_timeout(self.timeout_keep_alive)
 
-    def _end_after(self, seconds: float) -> None:
+    def _start_timeout(self, seconds: float) -> None:
         """Start the time-out unless one is running, so that bytes which arrive meanwhile do not extend it."""
-        if self._ending is None:
-            self._ending = self.loop.call_later(seconds, self._end)
+        if self._timeout is None:
+            self._timeout = self.loop.call_later(seconds, self._time_out)
 
-    def _end_never(self) -> None:
-        if self._ending is not None:
-            self._ending.cancel()
-            self._ending = None
+    def _cancel_timeout(self) -> None:
+        if self._timeout is not None:
+            self._timeout.cancel()
+            self._timeout = None
 
-    def _end(self) -> None:
-        self._ending = None
+    def _time_out(self) -> None:
+        self._timeout = None
         if self.flow.read_paused and not (self.flow.write_paused or self.transport.is_closing()):
-            self._end_after(self._request_s)  # reading is paused while the previous request is being answered
+            self._start_timeout(self._request_s)  # reading is paused while the previous request is being answered
         else:
             self.transport.abort()
 
 
-class _Gathering:
+class _CombiningTransport:
     """A transport wrapper that delays a write until the next write or event-loop iteration, to combine the two.
 
     It holds at most one piece, so the transport's flow control still applies to a long body.

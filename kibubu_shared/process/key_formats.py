@@ -2,7 +2,13 @@
 
 Until the first key rotation, the file holds the raw bytes of one key. After that it is text: a heading with the format
 version, each key in hexadecimal (oldest first), and a checksum that detects a truncated file.
-Version 2 holds keys that are wrapped by a hardware security module (HSM).
+
+Version 2 holds keys that are wrapped by a hardware security module (HSM). After the heading come the label of the HSM's
+wrapping key, one line for each key (oldest first), and the checksum. A key's line has its fingerprint, its length and
+the wrapped bytes, so commands can compare keys without the HSM. The heading of PIN keys makes release 0.2.0 refuse the
+file.
+
+The master key encrypts the keys that protect each customer's personal data. It is in no backup.
 """
 
 from __future__ import annotations
@@ -13,11 +19,18 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum
 
-# Defines the format of a key file whose keys are wrapped by a hardware security module (HSM).
-#
-# The file is text: a heading with the kind of key and the format version, the label of the HSM's wrapping key, one line
-# for each key (oldest first), and a checksum. A key's line has its fingerprint, its length and the wrapped bytes, so
-# commands can compare keys without the HSM. The heading of PIN keys makes release 0.2.0 refuse the file.
+KEY_BYTES_MIN = 32
+KEYS_MAX = 32  # a wrong PIN is checked against every key
+PIN_KEY_METRIC = "kibubu_pin_key_info"
+_PIN_NAME, _VERSION = b"kibubu pin keys ", b"1"
+# No other message that is signed with the key starts with this text. Four bytes are enough to distinguish keys, and too
+# few to reveal a 32-byte key.
+_TEXT, _FINGERPRINT_BYTES = b"kibubu: fingerprint of the key", 4
+MASTER_KEY_BYTES = 32
+MASTER_KEY_METRIC = "kibubu_master_key_info"
+MASTER_KEY_SETTING = "master_key_file"
+ROTATING_METRIC = "kibubu_master_key_rotating"
+_MASTER_NAME = b"kibubu master key "
 
 
 class KeyKind(Enum):
@@ -68,15 +81,6 @@ def wrapped_in(content: bytes, kind: KeyKind) -> WrappedKeys | None:
     return wrapped
 
 
-KEY_BYTES_MIN = 32
-KEYS_MAX = 32  # a wrong PIN is checked against every key
-PIN_KEY_METRIC = "kibubu_pin_key_info"
-_PIN_NAME, _VERSION = b"kibubu pin keys ", b"1"
-# No other message that is signed with the key starts with this text. Four bytes are enough to distinguish keys, and too
-# few to reveal a 32-byte key.
-_TEXT, _FINGERPRINT_BYTES = b"kibubu: fingerprint of the key", 4
-
-
 def fingerprint_of(key: bytes) -> str:
     return hmac.digest(key, _TEXT, "sha256")[:_FINGERPRINT_BYTES].hex()
 
@@ -118,19 +122,6 @@ def listed_keys(content: bytes, name: bytes) -> tuple[bytes, ...]:
     if key_file_content(keys, name).splitlines()[1:] != lines:
         raise ValueError("is damaged or truncated")
     return keys
-
-
-# Defines the format of the master key file, which commands write and nodes read.
-#
-# The master key encrypts the keys that protect each customer's personal data. It is in no backup. Until the first
-# rotation, the file holds the key's 32 raw bytes. After that it lists all keys, like the PIN key file. The file may
-# instead be wrapped by an HSM.
-
-MASTER_KEY_BYTES = 32
-MASTER_KEY_METRIC = "kibubu_master_key_info"
-MASTER_KEY_SETTING = "master_key_file"
-ROTATING_METRIC = "kibubu_master_key_rotating"
-_MASTER_NAME = b"kibubu master key "
 
 
 def master_content_of(keys: Sequence[bytes]) -> bytes:

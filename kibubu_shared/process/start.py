@@ -23,15 +23,8 @@ from typing import Any, NoReturn, Protocol, TypeVar, cast
 from wsgiref.simple_server import WSGIServer
 from wsgiref.types import StartResponse, WSGIEnvironment
 
-from prometheus_client import (
-    GC_COLLECTOR,
-    PLATFORM_COLLECTOR,
-    PROCESS_COLLECTOR,
-    CollectorRegistry,
-    Gauge,
-    make_wsgi_app,
-    start_http_server,
-)
+import prometheus_client
+from prometheus_client import GC_COLLECTOR, PLATFORM_COLLECTOR, PROCESS_COLLECTOR, CollectorRegistry, Gauge
 
 from kibubu_shared.process.certificates import ServerContext, TlsSource, note_certificate
 from kibubu_shared.process.config import ConfigError
@@ -43,12 +36,14 @@ from kibubu_shared.process.tuning import freeze_startup_objects
 _log = logging.getLogger("kibubu.process")
 Pages = Mapping[str, Callable[[str], bytes]]  # path -> function from a query string to JSON; may raise ValueError
 NO_PAGES: Pages = MappingProxyType({})
+REFUSED = 2  # the exit code of a process that cannot start
+METRICS_CALL_S_MAX = 5.0  # the time allowed for a scraper's request to arrive
 
 
 class MetricsPage:
     def __init__(self, registry: CollectorRegistry, others: Pages = NO_PAGES) -> None:
         self._others = others
-        self._page = make_wsgi_app(registry)
+        self._page = prometheus_client.make_wsgi_app(registry)
         self._collecting = threading.Lock()
         self._is_closed = False
 
@@ -59,7 +54,7 @@ class MetricsPage:
                 return [b"this process stops"]
             try:
                 if other := self._others.get(request.get("PATH_INFO", "")):
-                    return _answered(other, request.get("QUERY_STRING", ""), start_response)
+                    return _json_response(other, request.get("QUERY_STRING", ""), start_response)
                 return list(self._page(request, start_response))
             except Exception:  # Otherwise the server prints a multi-line traceback that bypasses the log.
                 _log.exception("the metrics could not be collected")
@@ -72,7 +67,7 @@ class MetricsPage:
             self._is_closed = True
 
 
-def _answered(page: Callable[[str], bytes], query: str, start_response: StartResponse) -> list[bytes]:
+def _json_response(page: Callable[[str], bytes], query: str, start_response: StartResponse) -> list[bytes]:
     try:
         body = page(query)
     except ValueError:
@@ -80,10 +75,6 @@ def _answered(page: Callable[[str], bytes], query: str, start_response: StartRes
         return [b"this query has no answer"]
     start_response("200 OK", [("Content-Type", "application/json")])
     return [body]
-
-
-REFUSED = 2  # the exit code of a process that cannot start
-METRICS_CALL_S_MAX = 5.0  # the time allowed for a scraper's request to arrive
 
 
 class HasMetricsAddress(Protocol):
@@ -134,11 +125,9 @@ def begin(
 def _follow_files(tls: TlsSource | None, https: ServerContext | None, registry: CollectorRegistry) -> None:
     if tls is not None:
         note_certificate(tls, registry)
-    Gauge(
-        "kibubu_https_expires_timestamp_seconds",
-        "Expiry time of the HTTPS certificate, or +Inf without one",
-        registry=registry,
-    ).set_function(lambda: https.ends_s if https else math.inf)
+    meaning = "Expiry time of the HTTPS certificate, or +Inf without one"
+    expiry = Gauge("kibubu_https_expires_timestamp_seconds", meaning, registry=registry)
+    expiry.set_function(lambda: https.ends_s if https else math.inf)
     Reloader(tls=tls, https=https).start(registry)
 
 
@@ -150,7 +139,7 @@ def serve_metrics(
 
     Each connection has its own thread, so an idle client blocks nobody.
     """
-    server: Any = start_http_server(address[1], address[0], registry=registry)[0]
+    server: Any = prometheus_client.start_http_server(address[1], address[0], registry=registry)[0]
     server.set_app(MetricsPage(registry, pages))
     server.RequestHandlerClass.timeout = call_s
     server.handle_error = lambda request, caller: None  # no traceback for a client that timed out

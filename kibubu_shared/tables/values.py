@@ -1,7 +1,5 @@
 """Parses the values in table cells, including the dates and signed amounts in a bank's or a partner's statement.
 
-An ambiguous value raises ValueError.
-
 No parser guesses. An invalid or ambiguous value raises ValueError, whose message shows the value and how to correct it.
 """
 
@@ -30,6 +28,36 @@ _WHOLE = re.compile(r"[0-9]{1,9}")  # matches most amounts
 _KEPT_AS_TEXT = re.compile(r"""'([=+@-].*|[0-9]+)|="([^"]*)\"""")
 _DATE = re.compile(r"(\w+)[-/. ]+(\w+)[-/., ]+([0-9]{1,4})(?:[T ]0?0:00(?::00)?)?", re.ASCII)
 _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
+DATE_ORDERS = ("day", "month", "year")  # which comes first in 03/04/27
+NOTHING = ("", "-", "–", "--")  # how banks fill the unused one of two amount columns
+_CELL_CHARACTERS_MAX = 60  # the patterns see at most this much of a date or an amount
+_PERIOD_DAYS_MAX = 3 * 366  # an order in which a file's dates would span more than this is not the file's order
+_SIGNED = (
+    (-1, re.compile(r"([^0-9]*)[-−–] ?([^-−–]+(?:/-)?)")),
+    (-1, re.compile(r"([^0-9]*)\((.+)\)(.*)")),
+    (-1, re.compile(r"(.*[^/ ]) ?[-−–]")),
+    (-1, re.compile(r"(.+?) ?\(?(?:dr|db|od|(?<=[0-9 ])d)\.?\)?|dr\.? ?(.+)", re.IGNORECASE)),
+    (1, re.compile(r"(.+?) ?\(?(?:cr|(?<=[0-9 ])c)\.?\)?|cr\.? ?(.+)|([^0-9]*)\+ ?(.+)|(.+?) ?\+", re.IGNORECASE)),
+)
+_NUMBER = re.compile(r"[^0-9]{0,6}[0-9][0-9.,'’ ]*[^0-9]{0,6}")
+_NO_ZERO = re.compile(r"^(?=[.,][0-9]{1,2}$)")  # .50
+_ZONES = {"Z": 0, "UTC": 0, "GMT": 0, "WAT": 60, "CAT": 120, "SAST": 120, "EAT": 180}
+_OFFSET = re.compile(r"(?:UTC|GMT)? ?([+-])(0?[0-9]|1[0-4])(?::?([0-5][0-9]))?")
+_TIME = re.compile(
+    r"[T ,]+([0-9]{1,2}):([0-9]{2})(?::[0-9]{2}(?:\.[0-9]+)?)? ?([ap]m)? ?((?:Z|[A-Z]{3,4})?(?:[+-][0-9:]{1,5})?)\Z",
+    re.IGNORECASE,
+)
+_NUMERIC = re.compile(r"([0-9]{1,2})[-/. ]([0-9]{1,2})[-/. ]([0-9]{2}|[0-9]{4})")
+_YEAR_FIRST = re.compile(r"([0-9]{4})[-/.]([0-9]{1,2})[-/.]([0-9]{1,2})|(20[0-9]{2})([01][0-9])([0-3][0-9])")
+_WORD, _DAY = r"(?P<month>[^\W\d_]{3,9})\.?", r"(?P<day>[0-9]{1,2})(?:st|nd|rd|th|er)?"
+_NAMED = (
+    re.compile(rf"(?:\w{{3,9}},? )??{_DAY}(?: de |[- /.]*){_WORD}(?: de |[- /,]*)(?P<year>(?:20)?[0-9]{{2}})"),
+    re.compile(rf"(?:\w{{3,9}},? )?{_WORD}[- /]{_DAY}[- /,]+(?P<year>20[0-9]{{2}})"),
+    re.compile(rf"(?P<year>20[0-9]{{2}})[- /]{_WORD}[- /]{_DAY}"),
+)
+# How the months begin in English, French, Portuguese and Swahili.
+_MONTH_NAMES = ("jan", "feb fev", "mar mac", "apr avr abr", "may mai mei", "jun juin", "jul juil", "aug aou ago",
+                "sep set", "oct out okt", "nov", "dec dez des")  # fmt: skip
 
 
 class AmbiguousError(ValueError):
@@ -136,38 +164,6 @@ def day(text: str) -> date:
     if not days:
         raise ValueError(f"must be a day such as 2027-01-31, is {quoted(text)}")
     return days.pop()
-
-
-DATE_ORDERS = ("day", "month", "year")  # which comes first in 03/04/27
-NOTHING = ("", "-", "–", "--")  # how banks fill the unused one of two amount columns
-_CELL_CHARACTERS_MAX = 60  # the patterns see at most this much of a date or an amount
-_PERIOD_DAYS_MAX = 3 * 366  # an order in which a file's dates would span more than this is not the file's order
-_SIGNED = (
-    (-1, re.compile(r"([^0-9]*)[-−–] ?([^-−–]+(?:/-)?)")),
-    (-1, re.compile(r"([^0-9]*)\((.+)\)(.*)")),
-    (-1, re.compile(r"(.*[^/ ]) ?[-−–]")),
-    (-1, re.compile(r"(.+?) ?\(?(?:dr|db|od|(?<=[0-9 ])d)\.?\)?|dr\.? ?(.+)", re.IGNORECASE)),
-    (1, re.compile(r"(.+?) ?\(?(?:cr|(?<=[0-9 ])c)\.?\)?|cr\.? ?(.+)|([^0-9]*)\+ ?(.+)|(.+?) ?\+", re.IGNORECASE)),
-)
-_NUMBER = re.compile(r"[^0-9]{0,6}[0-9][0-9.,'’ ]*[^0-9]{0,6}")
-_NO_ZERO = re.compile(r"^(?=[.,][0-9]{1,2}$)")  # .50
-_ZONES = {"Z": 0, "UTC": 0, "GMT": 0, "WAT": 60, "CAT": 120, "SAST": 120, "EAT": 180}
-_OFFSET = re.compile(r"(?:UTC|GMT)? ?([+-])(0?[0-9]|1[0-4])(?::?([0-5][0-9]))?")
-_TIME = re.compile(
-    r"[T ,]+([0-9]{1,2}):([0-9]{2})(?::[0-9]{2}(?:\.[0-9]+)?)? ?([ap]m)? ?((?:Z|[A-Z]{3,4})?(?:[+-][0-9:]{1,5})?)\Z",
-    re.IGNORECASE,
-)
-_NUMERIC = re.compile(r"([0-9]{1,2})[-/. ]([0-9]{1,2})[-/. ]([0-9]{2}|[0-9]{4})")
-_YEAR_FIRST = re.compile(r"([0-9]{4})[-/.]([0-9]{1,2})[-/.]([0-9]{1,2})|(20[0-9]{2})([01][0-9])([0-3][0-9])")
-_WORD, _DAY = r"(?P<month>[^\W\d_]{3,9})\.?", r"(?P<day>[0-9]{1,2})(?:st|nd|rd|th|er)?"
-_NAMED = (
-    re.compile(rf"(?:\w{{3,9}},? )??{_DAY}(?: de |[- /.]*){_WORD}(?: de |[- /,]*)(?P<year>(?:20)?[0-9]{{2}})"),
-    re.compile(rf"(?:\w{{3,9}},? )?{_WORD}[- /]{_DAY}[- /,]+(?P<year>20[0-9]{{2}})"),
-    re.compile(rf"(?P<year>20[0-9]{{2}})[- /]{_WORD}[- /]{_DAY}"),
-)
-# How the months begin in English, French, Portuguese and Swahili.
-_MONTH_NAMES = ("jan", "feb fev", "mar mac", "apr avr abr", "may mai mei", "jun juin", "jul juil", "aug aou ago",
-                "sep set", "oct out okt", "nov", "dec dez des")  # fmt: skip
 
 
 def is_number(text: str) -> bool:

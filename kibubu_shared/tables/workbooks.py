@@ -23,6 +23,11 @@ from kibubu_shared.tables.problems import TableError, quoted
 
 _MARKUP_TABLE = re.compile(r"<(?:ss:)?table[\s>]", re.IGNORECASE)
 _ROWS, _CELLS, _HIDDEN = ("tr", "row"), ("td", "th", "cell"), ("script", "style", "title")
+ZIP, _OLD_EXCEL = b"PK\x03\x04", b"\xd0\xcf\x11\xe0"
+# Matches a formula that a program wrote and no spreadsheet has calculated. openpyxl would report an empty cell.
+_NO_VALUE = re.compile(rb'<c r="(\w+)"(?: s="\d+"| t="n")*><f[^<]*</f>(?:<v ?/>|<v></v>)?</c>')
+_READ_WHOLE = ("xl/styles.xml", "xl/workbook.xml", "[Content_Types].xml")
+_SHOWN_CURRENCY = re.compile(r'\[\$([A-Z]{3})[\]-]|"([A-Z]{3}) ?"')
 
 
 def is_markup_table(text: str) -> bool:
@@ -130,13 +135,6 @@ def binary_sheets(content: bytes) -> list[BinarySheet]:
             raise TableError(f"a workbook has at most {limits.CELLS_MAX:,} cells")
         sheets.append(BinarySheet(sheet))
     return sheets
-
-
-ZIP, _OLD_EXCEL = b"PK\x03\x04", b"\xd0\xcf\x11\xe0"
-# Matches a formula that a program wrote and no spreadsheet has calculated. openpyxl would report an empty cell.
-_NO_VALUE = re.compile(rb'<c r="(\w+)"(?: s="\d+"| t="n")*><f[^<]*</f>(?:<v ?/>|<v></v>)?</c>')
-_READ_WHOLE = ("xl/styles.xml", "xl/workbook.xml", "[Content_Types].xml")
-_SHOWN_CURRENCY = re.compile(r'\[\$([A-Z]{3})[\]-]|"([A-Z]{3}) ?"')
 
 
 def is_workbook(head: bytes) -> bool:

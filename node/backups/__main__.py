@@ -21,18 +21,8 @@ from typing import Any
 from kibubu_shared.process.logs import log_refusal
 from kibubu_shared.process.observability import start_observability
 from kibubu_shared.process.restic import BackupError, Restic, ResticError, is_append_only
+from node.backups import maintenance
 from node.backups.catalog import LATEST, REPAIR_ADVICE, Catalog, Copy, Retention
-from node.backups.maintenance import (
-    CHECK_HOURS,
-    KEEP_ALL_DAYS,
-    Protection,
-    check_store,
-    is_check_due,
-    prune,
-    record_arrivals,
-    repair_store,
-    report_damage,
-)
 from node.backups.node_store import FAILURES, store_config
 from node.backups.restoring import age_of, plan_restore, restore_copy
 from node.backups.storing import BackupSite, remove_outdated, store_copy
@@ -104,15 +94,15 @@ def run_timed_backup(site: BackupSite, environment: Mapping[str, str]) -> None:
 def _store_check_and_remove(site: BackupSite, environment: Mapping[str, str]) -> None:
     """Store a backup copy, check the repository if a check is due, and remove old copies if this host may."""
     retention = retention_in(environment)
-    is_due = is_check_due(site, _count_in(environment, "KIBUBU_CHECK_HOURS", CHECK_HOURS))
+    is_due = maintenance.is_check_due(site, _count_in(environment, "KIBUBU_CHECK_HOURS", maintenance.CHECK_HOURS))
     try:
         copy = store_copy(site)
     except ResticError as error:
         raise BackupError(f"{error}; {_diagnose(site, is_check_due=is_due)}") from error
     age = age_of(copy.end, time.time())
     _log.info("copy %s is stored, restored and verified: its ledger ends at %s, %s ago", copy.id, copy.end.time, age)
-    if is_due or report_damage(site).damaged:
-        check_store(site)
+    if is_due or maintenance.report_damage(site).damaged:
+        maintenance.check_store(site)
     if site.is_append_only:
         return
     try:
@@ -128,17 +118,17 @@ def run_pruning(action: str, work: Path, environment: Mapping[str, str]) -> dict
     """Run an action of the machine that removes old copies from an append-only store."""
     if not (cluster := environment.get("KIBUBU_CLUSTER_ID")):
         raise ValueError("KIBUBU_CLUSTER_ID: missing; set it to the plan's cluster_id")
-    if not (all_days := _count_in(environment, "KIBUBU_KEEP_ALL_DAYS", KEEP_ALL_DAYS)):
+    if not (all_days := _count_in(environment, "KIBUBU_KEEP_ALL_DAYS", maintenance.KEEP_ALL_DAYS)):
         raise ValueError("KIBUBU_KEEP_ALL_DAYS: must be 1 or more, or a forged copy could displace a real one at once")
-    protection = Protection(all_days, retention_in(environment))
-    check_hours = _count_in(environment, "KIBUBU_CHECK_HOURS", CHECK_HOURS)
+    protection = maintenance.Protection(all_days, retention_in(environment))
+    check_hours = _count_in(environment, "KIBUBU_CHECK_HOURS", maintenance.CHECK_HOURS)
     work.mkdir(mode=0o700, parents=True, exist_ok=True)
     site, now_s = BackupSite(StoreConfig(cluster, "pruning"), work, work, Restic()), int(time.time())
     if action == "prune":
-        return {"deleted_copies": prune(site, protection, check_hours, now_s)}
+        return {"deleted_copies": maintenance.prune(site, protection, check_hours, now_s)}
     if action == "prune-repair":
-        return {"deleted_copies": repair_store(site, has_node=False)}
-    arrivals = record_arrivals(site, now_s)
+        return {"deleted_copies": maintenance.repair_store(site, has_node=False)}
+    arrivals = maintenance.record_arrivals(site, now_s)
     listed = [{"id": one.full_id, "seen_time_ns": at.seen_s * 10**9, "tag": one.tag} for one, at in arrivals]
     return {"snapshots": listed}
 
@@ -146,9 +136,9 @@ def run_pruning(action: str, work: Path, environment: Mapping[str, str]) -> dict
 def _diagnose(site: BackupSite, *, is_check_due: bool) -> str:
     """Look for damage after restic has failed, and return advice for the operator."""
     with suppress(ResticError):  # If the store is unreachable, the original error is more useful.
-        catalog = report_damage(site)
+        catalog = maintenance.report_damage(site)
         if is_check_due or not catalog.damaged:
-            catalog = check_store(site)
+            catalog = maintenance.check_store(site)
         if catalog.damaged:
             return catalog.describe_damage()
     return f"if the store can be reached and this error persists, {REPAIR_ADVICE}"
@@ -159,13 +149,13 @@ def _answer(site: BackupSite, arguments: argparse.Namespace) -> dict[str, Any]:
         site.store.create()
         return {}
     if arguments.action in ("list", "check"):
-        catalog = check_store(site) if arguments.action == "check" else site.catalog()
+        catalog = maintenance.check_store(site) if arguments.action == "check" else site.catalog()
         return {
             "copies": [_listed(copy, catalog) for copy in catalog.copies if copy.id not in catalog.damaged],
             "damaged_copies": sorted(catalog.damaged),
         }
     if arguments.action == "repair":
-        return {"deleted_copies": repair_store(site)}
+        return {"deleted_copies": maintenance.repair_store(site)}
     plan = plan_restore(site, arguments.copy, joins=arguments.join)
     planned = {"node": site.config.node_id, "copy": plan.copy.id, "loss": plan.loss}
     if arguments.action == "plan":

@@ -1,5 +1,9 @@
 """Maintains the backup store: finds damaged copies, repairs the store, and prunes old copies.
 
+restic never uploads a chunk that its index already lists. One damaged chunk therefore spoils every later copy that
+contains it, until all snapshots that use the chunk are deleted and the store is pruned. The timer only marks damaged
+copies. Deleting them is left to a person, because a copy with one bad chunk may still be worth recovering by hand.
+
 An append-only store is pruned from a machine without a node, with credentials that may delete.
 
 A compromised node can add snapshots with any name, date and content, including ledgers that pass verification. A policy
@@ -24,14 +28,14 @@ from node.storage.backup import is_running
 from node.storage.disk.files import write_durably
 from node.storage.manifest import STORE_DAMAGED
 
-# Finds the copies that have been damaged in the store since they were verified, and repairs the store.
-#
-# restic never uploads a chunk that its index already lists. One damaged chunk therefore spoils every later copy that
-# contains it, until all snapshots that use the chunk are deleted and the store is pruned. The timer only marks damaged
-# copies. Deleting them is left to a person, because a copy with one bad chunk may still be worth recovering by hand.
-
 CHECK_HOURS = 24
 _LAST_CHECK = "last-store-check"  # an empty file in the work folder, whose modification time counts
+ARRIVALS = "arrivals.json"  # in the work folder
+KEEP_ALL_DAYS = 7
+# Copies that arrive this early in a day or month represent it. Every node with an hourly timer stores one in that time.
+WINDOW_S = 2 * 3_600
+_DAY_S = 86_400
+_MONTH_DAYS_MAX = 31
 
 
 def is_check_due(site: BackupSite, interval_hours: int) -> bool:
@@ -128,14 +132,6 @@ def _reason_to_keep(site: BackupSite, catalog: Catalog, lost: set[str], *, has_n
             "Make sure that the store allows reading, then repair it again"
         )
     return ""
-
-
-ARRIVALS = "arrivals.json"  # in the work folder
-KEEP_ALL_DAYS = 7
-# Copies that arrive this early in a day or month represent it. Every node with an hourly timer stores one in that time.
-WINDOW_S = 2 * 3_600
-_DAY_S = 86_400
-_MONTH_DAYS_MAX = 31
 
 
 class Arrival(msgspec.Struct, frozen=True):

@@ -121,9 +121,6 @@ def _take_place(prepared: Path, folder: Path) -> Path:
     return aside
 
 
-# Describes which payments a restore will lose, as far as the remaining ledgers show.
-
-
 def age_of(end: LedgerEnd, now_s: float) -> str:
     hours, minutes = divmod(max(0, int(now_s) - end.time_s) // 60, 60)
     if hours >= 48:
@@ -132,7 +129,10 @@ def age_of(end: LedgerEnd, now_s: float) -> str:
 
 
 def loss_of(backup: LedgerEnd, others: Mapping[str, LedgerEnd], now_s: float) -> str:
-    """Return a warning about what restoring `backup` loses. `others` maps a display name to each other known ledger."""
+    """Return a warning about what restoring `backup` loses, as far as the remaining ledgers show.
+
+    `others` maps a display name to each of them.
+    """
     lines = [f"The backup ends at {backup.time}, {age_of(backup, now_s)} ago. Every later payment is lost."]
     for name, end in others.items():
         if end.timestamp_ns > backup.timestamp_ns:
