@@ -1,4 +1,7 @@
-"""Provides the client's calls for accounts, transfer history and configuration documents."""
+"""Provides the client's calls for accounts, transfers and their history, and configuration documents.
+
+Transfers are sent as packed records, and those of concurrent callers are batched.
+"""
 
 from __future__ import annotations
 
@@ -7,60 +10,58 @@ from collections.abc import Sequence
 from kibubu.config.v1 import config_pb2
 from kibubu.ledger.v1 import ledger_pb2
 
-from kibubu_client.calls import Calls
+from kibubu_client.batching import Batcher
+from kibubu_client.calls import Calls, Rpc
+from kibubu_client.channels import TlsFiles
+from kibubu_client.errors import InvalidRequestError
+from kibubu_client.records import BATCH_TRANSFERS_MAX, TRANSFER, Records, chain_is_open, replies_from_bytes
+
+TRANSFER_CALLS_IN_FLIGHT_MAX = 2
 
 
 class LedgerCalls(Calls):
-    async def create_accounts(self, request: ledger_pb2.CreateAccountsRequest) -> ledger_pb2.CreateAccountsResponse:
-        response: ledger_pb2.CreateAccountsResponse = await self._ledger("CreateAccounts", request)
-        return response
+    create_accounts = Rpc(ledger_pb2.CreateAccountsRequest, ledger_pb2.CreateAccountsResponse)
+    update_accounts = Rpc(ledger_pb2.UpdateAccountsRequest, ledger_pb2.UpdateAccountsResponse)
+    lookup_accounts = Rpc(ledger_pb2.LookupAccountsRequest, ledger_pb2.LookupAccountsResponse)
+    statement = Rpc(ledger_pb2.GetStatementRequest, ledger_pb2.GetStatementResponse)
+    customer_statement = Rpc(ledger_pb2.GetCustomerStatementRequest, ledger_pb2.GetCustomerStatementResponse)
+    balance_at = Rpc(ledger_pb2.GetBalanceAtRequest, ledger_pb2.GetBalanceAtResponse)
+    trial_balance = Rpc(ledger_pb2.GetTrialBalanceRequest, ledger_pb2.GetTrialBalanceResponse)
+    put_document = Rpc(config_pb2.PutDocumentRequest, config_pb2.PutDocumentResponse)
+    preview_document = Rpc(config_pb2.PreviewDocumentRequest, config_pb2.PreviewDocumentResponse)
+    get_document = Rpc(config_pb2.GetDocumentRequest, config_pb2.GetDocumentResponse)
+    list_documents = Rpc(config_pb2.ListDocumentsRequest, config_pb2.ListDocumentsResponse)
 
-    async def update_accounts(self, request: ledger_pb2.UpdateAccountsRequest) -> ledger_pb2.UpdateAccountsResponse:
-        response: ledger_pb2.UpdateAccountsResponse = await self._ledger("UpdateAccounts", request)
-        return response
-
-    async def lookup_accounts(self, request: ledger_pb2.LookupAccountsRequest) -> ledger_pb2.LookupAccountsResponse:
-        response: ledger_pb2.LookupAccountsResponse = await self._ledger("LookupAccounts", request)
-        return response
+    def __init__(self, addresses: Sequence[str], tls: TlsFiles, *, deadline_s: float = 10.0) -> None:
+        super().__init__(addresses, tls, deadline_s=deadline_s)
+        self._transfers = Batcher[bytes, Records](
+            self._send_transfers, weight_max=BATCH_TRANSFERS_MAX, in_flight_max=TRANSFER_CALLS_IN_FLIGHT_MAX
+        )
+        self._batchers.append(self._transfers)
 
     async def lookup_transfers(self, ids: Sequence[bytes]) -> ledger_pb2.LookupTransfersResponse:
-        response: ledger_pb2.LookupTransfersResponse = await self._ledger(
-            "LookupTransfers", ledger_pb2.LookupTransfersRequest(ids=ids)
-        )
-        return response
+        request = ledger_pb2.LookupTransfersRequest(ids=ids)
+        return await self._call(request, ledger_pb2.LookupTransfersResponse)
 
-    async def statement(self, request: ledger_pb2.GetStatementRequest) -> ledger_pb2.GetStatementResponse:
-        response: ledger_pb2.GetStatementResponse = await self._ledger("GetStatement", request)
-        return response
+    async def create_transfers(self, packed: bytes) -> Records:
+        """Send packed TRANSFER records as one batch, and return their REPLY records in the same order."""
+        request = ledger_pb2.CreateTransfersPackedRequest(transfers=packed)
+        return replies_from_bytes((await self._call(request, ledger_pb2.CreateTransfersPackedResponse)).replies)
 
-    async def customer_statement(
-        self, request: ledger_pb2.GetCustomerStatementRequest
-    ) -> ledger_pb2.GetCustomerStatementResponse:
-        response: ledger_pb2.GetCustomerStatementResponse = await self._ledger("GetCustomerStatement", request)
-        return response
+    async def transfer(self, packed: bytes) -> Records:
+        """Send one packed transfer or linked chain and return its REPLY records. Concurrent callers share a call."""
+        count, odd = divmod(len(packed), TRANSFER.itemsize)
+        if odd or not 0 < count <= BATCH_TRANSFERS_MAX:
+            raise InvalidRequestError(
+                f"transfers: must be 1 to {BATCH_TRANSFERS_MAX} whole records, but has {len(packed)} bytes"
+            )
+        return await self._transfers.submit(packed, weight=count, ends_batch=chain_is_open(packed))
 
-    async def balance_at(self, request: ledger_pb2.GetBalanceAtRequest) -> ledger_pb2.GetBalanceAtResponse:
-        response: ledger_pb2.GetBalanceAtResponse = await self._ledger("GetBalanceAt", request)
-        return response
-
-    async def trial_balance(self, request: ledger_pb2.GetTrialBalanceRequest) -> ledger_pb2.GetTrialBalanceResponse:
-        response: ledger_pb2.GetTrialBalanceResponse = await self._ledger("GetTrialBalance", request)
-        return response
-
-    # --- configuration ----------------------------------------------------------------------------------------------
-
-    async def put_document(self, request: config_pb2.PutDocumentRequest) -> config_pb2.PutDocumentResponse:
-        response: config_pb2.PutDocumentResponse = await self._config("PutDocument", request)
-        return response
-
-    async def preview_document(self, request: config_pb2.PreviewDocumentRequest) -> config_pb2.PreviewDocumentResponse:
-        response: config_pb2.PreviewDocumentResponse = await self._config("PreviewDocument", request)
-        return response
-
-    async def get_document(self, request: config_pb2.GetDocumentRequest) -> config_pb2.GetDocumentResponse:
-        response: config_pb2.GetDocumentResponse = await self._config("GetDocument", request)
-        return response
-
-    async def list_documents(self, request: config_pb2.ListDocumentsRequest) -> config_pb2.ListDocumentsResponse:
-        response: config_pb2.ListDocumentsResponse = await self._config("ListDocuments", request)
-        return response
+    async def _send_transfers(self, batch: list[bytes]) -> list[Records]:
+        replies = await self.create_transfers(b"".join(batch))
+        answers, at = [], 0
+        for packed in batch:
+            count = len(packed) // TRANSFER.itemsize
+            answers.append(replies[at : at + count])
+            at += count
+        return answers

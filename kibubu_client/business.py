@@ -1,16 +1,20 @@
-"""Provides the client's calls for business operations. Concurrent submissions and look-ups are batched."""
+"""Provides a business's calls: operations, accounts, statements, consents, bills, credentials and QR codes.
+
+A business's API key authorises its calls. A refusal is a status in the response, not an exception. Concurrent
+submissions and look-ups of operations are batched.
+"""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from typing import Any
 
-from kibubu.business.v1 import operations_pb2, operations_pb2_grpc
+from kibubu.business.v1 import accounts_pb2, keys_pb2, operations_pb2
+from kibubu.business.v1.common_pb2 import Credential
 from kibubu.business.v1.operations_pb2 import Answer, Lookup, Submission
+from kibubu.qr.v1 import qr_pb2
 
-from kibubu_client.batching import DueBatcher
-from kibubu_client.calls import Calls
+from kibubu_client.calls import Calls, Rpc
 from kibubu_client.channels import TlsFiles
 
 SUBMISSIONS_IN_CALL_MAX, LOOKUPS_IN_CALL_MAX = 512, 100
@@ -19,15 +23,24 @@ _WEIGHT_BYTES = 1_024  # a large submission counts as several, so that a call fi
 
 
 class BusinessCalls(Calls):
+    list_operations = Rpc(operations_pb2.ListOperationsRequest, operations_pb2.ListOperationsResponse)
+    business_account = Rpc(accounts_pb2.GetAccountRequest, accounts_pb2.GetAccountResponse)
+    entries = Rpc(accounts_pb2.ListEntriesRequest, accounts_pb2.ListEntriesResponse)
+    entry = Rpc(accounts_pb2.GetEntryRequest, accounts_pb2.GetEntryResponse)
+    consent = Rpc(accounts_pb2.GetConsentRequest, accounts_pb2.GetConsentResponse)
+    business_consents = Rpc(accounts_pb2.ListBusinessConsentsRequest, accounts_pb2.ListBusinessConsentsResponse)
+    cancel_consent = Rpc(accounts_pb2.CancelConsentRequest, accounts_pb2.CancelConsentResponse)
+    consents = Rpc(accounts_pb2.ListConsentsRequest, accounts_pb2.ListConsentsResponse)
+    billers = Rpc(accounts_pb2.ListBillersRequest, accounts_pb2.ListBillersResponse)
+    bills = Rpc(accounts_pb2.ListBillsRequest, accounts_pb2.ListBillsResponse)
+    bill_payments = Rpc(accounts_pb2.ListBillsRequest, accounts_pb2.ListEntriesResponse)
+    payout_batch = Rpc(accounts_pb2.GetPayoutBatchRequest, accounts_pb2.GetPayoutBatchResponse)
+    qr_code = Rpc(qr_pb2.GetQrCodeRequest, qr_pb2.GetQrCodeResponse)
+
     def __init__(self, addresses: Sequence[str], tls: TlsFiles, *, deadline_s: float = 10.0) -> None:
         super().__init__(addresses, tls, deadline_s=deadline_s)
-        self._submissions = DueBatcher[Submission, Answer](
-            self._send_submissions, weight_max=SUBMISSIONS_IN_CALL_MAX, in_flight_max=CALLS_IN_FLIGHT_MAX
-        )
-        self._lookups = DueBatcher[Lookup, Answer](
-            self._send_lookups, weight_max=LOOKUPS_IN_CALL_MAX, in_flight_max=CALLS_IN_FLIGHT_MAX
-        )
-        self._batchers += [self._submissions, self._lookups]
+        self._submissions = self._batcher(self._send_submissions, SUBMISSIONS_IN_CALL_MAX, CALLS_IN_FLIGHT_MAX)
+        self._lookups = self._batcher(self._send_lookups, LOOKUPS_IN_CALL_MAX, CALLS_IN_FLIGHT_MAX)
 
     async def submit_operation(self, submission: Submission) -> Answer:
         """Submit an operation, and return once it is in the log. Sending it again is always safe."""
@@ -36,7 +49,7 @@ class BusinessCalls(Calls):
 
     async def _send_submissions(self, submissions: list[Submission], left_s: float) -> list[Answer]:
         request = operations_pb2.SubmitOperationsRequest(submissions=submissions)
-        return list((await self._operations("SubmitOperations", request, left_s)).answers)
+        return list((await self._call(request, operations_pb2.SubmitOperationsResponse, left_s)).answers)
 
     async def get_operation(self, lookup: Lookup) -> Answer:
         weight = 1 + lookup.ByteSize() // _WEIGHT_BYTES
@@ -44,19 +57,22 @@ class BusinessCalls(Calls):
 
     async def _send_lookups(self, lookups: list[Lookup], left_s: float) -> list[Answer]:
         request = operations_pb2.GetOperationsRequest(lookups=lookups)
-        return list((await self._operations("GetOperations", request, left_s)).answers)
-
-    async def list_operations(
-        self, request: operations_pb2.ListOperationsRequest
-    ) -> operations_pb2.ListOperationsResponse:
-        response: operations_pb2.ListOperationsResponse = await self._operations(
-            "ListOperations", request, self._deadline_s
-        )
-        return response
+        return list((await self._call(request, operations_pb2.GetOperationsResponse, left_s)).answers)
 
     async def decide_operation(self, request: operations_pb2.DecideOperationRequest) -> Answer:
-        answer: Answer = (await self._operations("DecideOperation", request, self._deadline_s)).answer
-        return answer
+        return (await self._call(request, operations_pb2.DecideOperationResponse)).answer
 
-    async def _operations(self, method: str, request: Any, left_s: float) -> Any:
-        return await self._leader.call(operations_pb2_grpc.OperationsServiceStub, method, request, left_s)
+    async def check_credential(
+        self, credential: Credential, *, issue_token: bool = False
+    ) -> keys_pb2.CheckCredentialResponse:
+        request = keys_pb2.CheckCredentialRequest(credential=credential, issue_token=issue_token)
+        return await self._call(request, keys_pb2.CheckCredentialResponse)
+
+    async def get_key(self, key_id: str) -> keys_pb2.Key:
+        """Return an API key's record, with version 0 if it does not exist. This call is for operators."""
+        request = keys_pb2.GetKeyRequest(key_id=key_id)
+        return (await self._call(request, keys_pb2.GetKeyResponse)).key
+
+    async def put_key(self, request: keys_pb2.PutKeyRequest) -> keys_pb2.PutKeyResponse:
+        """Create or change an API key. This call is for operators."""
+        return await self._call(request, keys_pb2.PutKeyResponse)

@@ -1,18 +1,21 @@
-"""Defines the base class of the client's calls, which holds the connection to the leader and the default deadline."""
+"""Defines the base class of the client's calls, and derives each call's RPC from its request and response types."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
-from typing import Any
+import importlib
+from collections.abc import Awaitable, Callable, Sequence
+from functools import cache
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from kibubu.config.v1 import config_pb2_grpc
-from kibubu.ledger.v1 import ledger_pb2_grpc
-from kibubu.payments.v1 import payments_pb2_grpc
+from google.protobuf.message import Message
 
-from kibubu_client.batching import Batcher, DueBatcher
+from kibubu_client.batching import Answer, Ask, Batcher, DueBatcher
 from kibubu_client.channels import TlsFiles
 from kibubu_client.leader import LeaderCaller
+
+Request = TypeVar("Request", bound=Message)
+Response = TypeVar("Response", bound=Message)
 
 
 class Calls:
@@ -36,15 +39,55 @@ class Calls:
         await asyncio.gather(*(batcher.close() for batcher in self._batchers))
         await self._leader.close()
 
-    async def _config(self, method: str, request: Any) -> Any:
-        return await self._leader.call(config_pb2_grpc.ConfigServiceStub, method, request, self._deadline_s)
+    def _batcher(
+        self, send: Callable[[list[Ask], float], Awaitable[list[Answer]]], weight_max: int, in_flight_max: int
+    ) -> DueBatcher[Ask, Answer]:
+        batcher = DueBatcher(send, weight_max=weight_max, in_flight_max=in_flight_max)
+        self._batchers.append(batcher)
+        return batcher
 
-    async def _ledger(self, method: str, request: Any) -> Any:
-        return await self._leader.call(ledger_pb2_grpc.LedgerServiceStub, method, request, self._deadline_s)
-
-    async def _payment(self, method: str, request: Any, deadline_s: float | None = None) -> Any:
+    async def _call(
+        self, request: Message, response_type: type[Response], deadline_s: float | None = None, **options: Any
+    ) -> Response:
+        """Call the RPC with these messages on the leader. `options` are those of `LeaderCaller.call`."""
+        stub, method = _rpc_of(type(request), response_type)
         left_s = self._deadline_s if deadline_s is None else deadline_s
-        return await self._leader.call(payments_pb2_grpc.PaymentsServiceStub, method, request, left_s)
+        response: Response = await self._leader.call(stub, method, request, left_s, **options)
+        return response
 
-    async def _pay_request(self, method: str, request: Any) -> Any:
-        return await self._leader.call(payments_pb2_grpc.PayRequestsServiceStub, method, request, self._deadline_s)
+
+class Rpc(Generic[Request, Response]):
+    """Declares a method of `Calls` that only sends its `request` and returns the response.
+
+    When the class is created, an ordinary `async def` takes the declaration's place.
+    """
+
+    def __init__(self, request_type: type[Request], response_type: type[Response]) -> None:
+        self._request_type, self._response_type = request_type, response_type
+
+    def __set_name__(self, owner: type[Calls], name: str) -> None:
+        request_type, response_type = self._request_type, self._response_type
+        stub, method = _rpc_of(request_type, response_type)
+
+        async def call(self: Calls, request: Request) -> object:
+            return await self._leader.call(stub, method, request, self._deadline_s)
+
+        call.__name__, call.__qualname__ = name, f"{owner.__name__}.{name}"
+        call.__annotations__ = {"request": request_type, "return": response_type}
+        setattr(owner, name, call)
+
+    if TYPE_CHECKING:
+
+        async def __call__(self, request: Request) -> Response: ...
+
+
+@cache
+def _rpc_of(request_type: type[Message], response_type: type[Message]) -> tuple[type[Any], str]:
+    """Return the stub and the name of the RPC with these messages, from the services in the request's file."""
+    file = request_type.DESCRIPTOR.file
+    for service in file.services_by_name.values():
+        for method in service.methods:
+            if (method.input_type, method.output_type) == (request_type.DESCRIPTOR, response_type.DESCRIPTOR):
+                stubs = importlib.import_module(file.name.removesuffix(".proto").replace("/", ".") + "_pb2_grpc")
+                return getattr(stubs, f"{service.name}Stub"), method.name
+    raise TypeError(f"no RPC takes a {request_type.__name__} and returns a {response_type.__name__}")

@@ -59,18 +59,13 @@ COMMAND_TO_SIDECAR = Callee(FRAUD, COMMAND_TO_NODE.options)
 TO_SIDECAR = Callee(
     FRAUD, _EVERY | _OWN_CONNECTION | {"grpc.min_reconnect_backoff_ms": 500, "grpc.client_idle_timeout_ms": _NEVER_MS}
 )
-TO_PEER = Callee(
-    NODE,
-    _EVERY
-    | _OWN_CONNECTION
-    | {
-        "grpc.min_reconnect_backoff_ms": 1_000,
-        "grpc.keepalive_time_ms": 2_000,
-        "grpc.http2.max_pings_without_data": 0,
-        "grpc.max_receive_message_length": 4_096,  # the called peer sends only a greeting
-        "grpc.max_send_message_length": -1,  # peer links limit their own frame size
-    },
-)
+_PEER = {
+    "grpc.keepalive_time_ms": 2_000,
+    "grpc.http2.max_pings_without_data": 0,
+    "grpc.max_receive_message_length": 4_096,  # the called peer sends only a greeting
+    "grpc.max_send_message_length": -1,  # peer links limit their own frame size
+}
+TO_PEER = Callee(NODE, _EVERY | _OWN_CONNECTION | {"grpc.min_reconnect_backoff_ms": 1_000} | _PEER)
 
 
 class TlsIdentity:
@@ -135,12 +130,12 @@ def server_credentials(files: Files) -> grpc.ServerCredentials:
 
     Replaced TLS files apply from the next connection. Raise OSError if a file is missing.
     """
-    shown = TlsIdentity(files)
+    identity = TlsIdentity(files)
 
     def configuration() -> grpc.ServerCertificateConfiguration:
-        return grpc.ssl_server_certificate_configuration([(shown.key, shown.cert)], root_certificates=shown.ca)
+        return grpc.ssl_server_certificate_configuration([(identity.key, identity.cert)], root_certificates=identity.ca)
 
     def renewed() -> Any:  # None keeps the current files; gRPC's type stubs omit this
-        return configuration() if shown.renew() else None
+        return configuration() if identity.renew() else None
 
     return grpc.dynamic_ssl_server_credentials(configuration(), renewed, require_client_authentication=True)

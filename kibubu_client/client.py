@@ -6,48 +6,20 @@ from collections.abc import AsyncIterator
 from functools import cached_property
 from typing import Any
 
-from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
+from kibubu.feed.v1 import feed_pb2
 
 from kibubu_client.books import LedgerCalls
 from kibubu_client.business import BusinessCalls
-from kibubu_client.business_accounts import BusinessAccountCalls
 from kibubu_client.callbacks import CallbackCalls
-from kibubu_client.consents import ConsentCalls
-from kibubu_client.credentials import CredentialCalls
 from kibubu_client.customers import CustomerCalls
 from kibubu_client.destinations import DestinationCalls
 from kibubu_client.feed import Feed
-from kibubu_client.fraud_reports import FraudReportCalls
-from kibubu_client.habits import HabitCalls
 from kibubu_client.overdrafts import OverdraftCalls
-from kibubu_client.pay_requests import PayRequestCalls
 from kibubu_client.payments import PaymentCalls
-from kibubu_client.qr_codes import QrCodeCalls
-from kibubu_client.savings import SavingsCalls
 from kibubu_client.screen_reads import ScreenReads
-from kibubu_client.standing_orders import StandingOrderCalls
-from kibubu_client.transfers import TransferCalls
 
 
-class Client(
-    TransferCalls,
-    PaymentCalls,
-    HabitCalls,
-    PayRequestCalls,
-    CustomerCalls,
-    DestinationCalls,
-    FraudReportCalls,
-    QrCodeCalls,
-    CredentialCalls,
-    CallbackCalls,
-    ConsentCalls,
-    SavingsCalls,
-    StandingOrderCalls,
-    OverdraftCalls,
-    BusinessAccountCalls,
-    BusinessCalls,
-    LedgerCalls,
-):
+class Client(LedgerCalls, PaymentCalls, CustomerCalls, DestinationCalls, OverdraftCalls, BusinessCalls, CallbackCalls):
     """An asynchronous client that follows the leader, retries with the same ID and batches concurrent calls.
 
     It needs a running event loop. Each method can raise NotAppliedError, UnknownOutcomeError or InvalidRequestError. A
@@ -79,14 +51,11 @@ class Client(
     async def hold_outbox_lease(
         self, request: feed_pb2.HoldLeaseRequest, deadline_s: float
     ) -> feed_pb2.HoldLeaseResponse:
-        stub = feed_pb2_grpc.OutboxServiceStub
-        response: feed_pb2.HoldLeaseResponse = await self._leader.call(stub, "HoldLease", request, deadline_s)
-        return response
+        return await self._call(request, feed_pb2.HoldLeaseResponse, deadline_s)
 
     async def outbox_progress(self, shard: feed_pb2.Shard) -> feed_pb2.OutboxProgress:
-        stub, request = feed_pb2_grpc.OutboxServiceStub, feed_pb2.GetProgressRequest(shard=shard)
-        response: feed_pb2.GetProgressResponse = await self._leader.call(stub, "GetProgress", request, self._deadline_s)
-        return response.progress
+        request = feed_pb2.GetProgressRequest(shard=shard)
+        return (await self._call(request, feed_pb2.GetProgressResponse)).progress
 
     async def feed(self, from_position: int = 1, from_offset: int = 0, **wanted: bool) -> AsyncIterator[feed_pb2.Event]:
         """Yield every event from the given position, exactly once and in order, and keep waiting for new events.

@@ -1,53 +1,60 @@
-"""Provides the calls that register customers and set PINs.
+"""Provides the calls with which customers register, set PINs, report fraud, and manage their products.
 
-A successful identity check returns a permit, and each permit allows one PIN to be set.
+The products are consents (mandates, account links and codes), savings and standing orders. A successful identity check
+returns a permit, and each permit allows one PIN to be set.
 """
 
 from __future__ import annotations
 
-from typing import Any
-
-from kibubu.customers.v1 import customers_pb2, customers_pb2_grpc
+from kibubu.consents.v1 import consents_pb2
+from kibubu.consents.v1.consents_pb2 import PhoneConsentResponse
+from kibubu.customers.v1 import customers_pb2
 from kibubu.customers.v1.customers_pb2 import CustomerResponse
+from kibubu.fraud_reports.v1 import fraud_reports_pb2 as reports_pb2
+from kibubu.savings.v1 import savings_pb2
+from kibubu.standing_orders.v1 import standing_orders_pb2 as orders_pb2
 
-from kibubu_client.calls import Calls
+from kibubu_client.calls import Calls, Rpc
 
 
 class CustomerCalls(Calls):
+    register = Rpc(customers_pb2.RegisterRequest, CustomerResponse)
+    check_pin = Rpc(customers_pb2.CheckPinRequest, CustomerResponse)
+    check_id_number = Rpc(customers_pb2.CheckIdNumberRequest, CustomerResponse)
+    set_pin = Rpc(customers_pb2.SetPinRequest, CustomerResponse)
+    cancel_registration_or_reset = Rpc(customers_pb2.CancelRequest, CustomerResponse)
+    record_id = Rpc(customers_pb2.RecordIdRequest, CustomerResponse)
+    registration = Rpc(customers_pb2.GetRegistrationRequest, customers_pb2.GetRegistrationResponse)
+    approve_consent = Rpc(consents_pb2.ApproveConsentRequest, PhoneConsentResponse)
+    manage_savings = Rpc(savings_pb2.ManageSavingsRequest, savings_pb2.ManageSavingsResponse)
+    quote_standing_order = Rpc(orders_pb2.QuoteStandingOrderRequest, orders_pb2.StandingOrderResponse)
+    create_standing_order = Rpc(orders_pb2.CreateStandingOrderRequest, orders_pb2.StandingOrderResponse)
+    standing_orders = Rpc(orders_pb2.ListStandingOrdersRequest, orders_pb2.ListStandingOrdersResponse)
+
     async def standing(self, msisdn: str, currency: str) -> customers_pb2.Standing:
         request = customers_pb2.GetStandingRequest(msisdn=msisdn, currency=currency)
-        response: customers_pb2.Standing = await self._customers("GetStanding", request)
-        return response
+        return await self._call(request, customers_pb2.Standing)
 
-    async def register(self, request: customers_pb2.RegisterRequest) -> CustomerResponse:
-        response: CustomerResponse = await self._customers("Register", request)
-        return response
+    async def phone_consents(self, msisdn: str, currency: str) -> list[consents_pb2.PhoneConsent]:
+        """Return this customer's pending and active consents, newest first."""
+        request = consents_pb2.ListPhoneConsentsRequest(msisdn=msisdn, currency=currency)
+        return list((await self._call(request, consents_pb2.ListPhoneConsentsResponse)).consents)
 
-    async def check_pin(self, request: customers_pb2.CheckPinRequest) -> CustomerResponse:
-        response: CustomerResponse = await self._customers("CheckPin", request)
-        return response
+    async def end_consent(self, msisdn: str, currency: str, number: int) -> PhoneConsentResponse:
+        """Decline a pending consent, or cancel an active one."""
+        request = consents_pb2.EndConsentRequest(msisdn=msisdn, currency=currency, number=number)
+        return await self._call(request, PhoneConsentResponse)
 
-    async def check_id_number(self, request: customers_pb2.CheckIdNumberRequest) -> CustomerResponse:
-        response: CustomerResponse = await self._customers("CheckIdNumber", request)
-        return response
+    async def report_fraud(self, request: reports_pb2.ReportFraudRequest) -> reports_pb2.ReportFraudResponse:
+        """Secure the wallet, hold the disputed money and open a case."""
+        return await self._call(request, reports_pb2.ReportFraudResponse)
 
-    async def set_pin(self, request: customers_pb2.SetPinRequest) -> CustomerResponse:
-        response: CustomerResponse = await self._customers("SetPin", request)
-        return response
+    async def savings_terms(self, currency: str) -> savings_pb2.GetSavingsTermsResponse:
+        request = savings_pb2.GetSavingsTermsRequest(currency=currency)
+        return await self._call(request, savings_pb2.GetSavingsTermsResponse)
 
-    async def cancel_registration_or_reset(self, request: customers_pb2.CancelRequest) -> CustomerResponse:
-        response: CustomerResponse = await self._customers("Cancel", request)
-        return response
-
-    async def record_id(self, request: customers_pb2.RecordIdRequest) -> CustomerResponse:
-        response: CustomerResponse = await self._customers("RecordId", request)
-        return response
-
-    async def registration(
-        self, request: customers_pb2.GetRegistrationRequest
-    ) -> customers_pb2.GetRegistrationResponse:
-        response: customers_pb2.GetRegistrationResponse = await self._customers("GetRegistration", request)
-        return response
-
-    async def _customers(self, method: str, request: Any) -> Any:
-        return await self._leader.call(customers_pb2_grpc.CustomersServiceStub, method, request, self._deadline_s)
+    async def change_standing_order(
+        self, request: orders_pb2.ChangeStandingOrderRequest
+    ) -> orders_pb2.StandingOrderResponse:
+        """Approve, resume, pause or cancel an order."""
+        return await self._call(request, orders_pb2.StandingOrderResponse)

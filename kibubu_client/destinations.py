@@ -6,9 +6,7 @@ from collections import Counter
 from functools import cached_property
 
 from kibubu.payments.v1 import payments_pb2
-from kibubu.payments.v1.payments_pb2_grpc import PaymentsServiceStub
 from kibubu.rails.v1 import rails_pb2
-from kibubu.rails.v1.rails_pb2_grpc import DestinationsServiceStub
 
 from kibubu_client.calls import Calls
 from kibubu_client.errors import NotAppliedError
@@ -23,10 +21,7 @@ class DestinationCalls(Calls):
         """Return the billers, banks and other providers that can be paid now, and whether airtime is sold."""
         request = rails_pb2.ListInstitutionsRequest(currency=currency)
         # Every node answers this call, so a hedged attempt would make the client take a follower for the leader.
-        response: rails_pb2.ListInstitutionsResponse = await self._leader.call(
-            DestinationsServiceStub, "ListInstitutions", request, self._deadline_s, waits=True
-        )
-        return response
+        return await self._call(request, rails_pb2.ListInstitutionsResponse, waits=True)
 
     async def products(self, currency: str) -> frozenset[str]:
         """Return the optional products that are configured for this currency, such as "savings"."""
@@ -35,10 +30,7 @@ class DestinationCalls(Calls):
     async def list_products(self, currency: str) -> payments_pb2.ListProductsResponse:
         """Return the configured products, and the products and payment kinds that are closed to new business."""
         request = payments_pb2.ListProductsRequest(currency=currency)
-        response: payments_pb2.ListProductsResponse = await self._leader.call(
-            PaymentsServiceStub, "ListProducts", request, self._deadline_s
-        )
-        return response
+        return await self._call(request, payments_pb2.ListProductsResponse)
 
     async def quote_outgoing(self, payment: payments_pb2.Payment) -> payments_pb2.QuotePaymentResponse:
         """Return a quote with the recipient's name from the partner. Copy its `quote` into the payment."""
@@ -48,10 +40,9 @@ class DestinationCalls(Calls):
         waiting[institution] += 1
         try:
             request = rails_pb2.QuoteOutgoingPaymentRequest(payment=payment)
-            response: rails_pb2.QuoteOutgoingPaymentResponse = await self._leader.call(
-                DestinationsServiceStub, "QuoteOutgoingPayment", request, self._deadline_s, waits=True,
-                attempt_s_max=LOOKUP_S_MAX,
-            )  # fmt: skip
+            response = await self._call(
+                request, rails_pb2.QuoteOutgoingPaymentResponse, waits=True, attempt_s_max=LOOKUP_S_MAX
+            )
         finally:
             waiting -= Counter([institution])
         return response.quote
@@ -64,4 +55,4 @@ class DestinationCalls(Calls):
     async def tokens(self, msisdn: str, currency: str) -> list[rails_pb2.Token]:
         """Return a customer's latest prepaid tokens, newest first."""
         request = rails_pb2.ListTokensRequest(msisdn=msisdn, currency=currency)
-        return list((await self._leader.call(DestinationsServiceStub, "ListTokens", request, self._deadline_s)).tokens)
+        return list((await self._call(request, rails_pb2.ListTokensResponse)).tokens)

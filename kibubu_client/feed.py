@@ -62,10 +62,10 @@ class Feed:
         turns = itertools.count(first_node)
         self._stubs = (feed_pb2_grpc.FeedServiceStub(channels[turn % len(channels)]) for turn in turns)
         self.position, self.offset = max(position, 1), offset
-        self._payments, self._transfers = payments, transfers
-        self._notices, self._brief, self._screening = notices, brief, screening
-        self._shard, self._in_columns, self._all_brief = shard, in_columns, all_brief
-        self._only_stored = only_stored
+        self._wanted = feed_pb2.FollowRequest(
+            payments=payments, transfers=transfers, notices=notices, only_stored=only_stored, brief=brief, shard=shard,
+            in_columns=in_columns, screening=screening, all_brief=all_brief,
+        )  # fmt: skip
         self._reload_at_s = 0.0
         self._leave_leader_at_s = 0.0 if spares_leader and len(channels) > 1 else math.inf
         self._is_interrupted = False
@@ -88,7 +88,8 @@ class Feed:
                 if self._channels[0] is not first:
                     continue  # this certificate was replaced meanwhile
                 if error.code() is grpc.StatusCode.OUT_OF_RANGE:
-                    raise _ahead(error) from error
+                    next_position = int(trailers_of(error).get(NEXT_POSITION_KEY, 0))
+                    raise AheadOfLogError(str(error.details()), next_position) from error
                 if error.code() in _REFUSED:
                     raise InvalidRequestError(f"{error.code().name.lower()}: {error.details()}") from error
                 if error.code() not in MAYBE_HAPPENED | {grpc.StatusCode.RESOURCE_EXHAUSTED}:
@@ -124,11 +125,8 @@ class Feed:
         return self._channels[0] is not first
 
     async def _follow(self, stub: Any) -> AsyncGenerator[feed_pb2.FollowResponse, None]:
-        request = feed_pb2.FollowRequest(
-            from_position=self.position, from_offset=self.offset, payments=self._payments, transfers=self._transfers,
-            notices=self._notices, only_stored=self._only_stored, brief=self._brief, shard=self._shard,
-            in_columns=self._in_columns, screening=self._screening, all_brief=self._all_brief,
-        )  # fmt: skip
+        request = feed_pb2.FollowRequest(from_position=self.position, from_offset=self.offset)
+        request.MergeFrom(self._wanted)
         call = stub.Follow(request)
         try:
             while True:
@@ -140,8 +138,3 @@ class Feed:
                 yield response
         finally:
             call.cancel()
-
-
-def _ahead(error: grpc.aio.AioRpcError) -> AheadOfLogError:
-    trailers = trailers_of(error)
-    return AheadOfLogError(str(error.details()), int(trailers.get(NEXT_POSITION_KEY, 0)))

@@ -28,13 +28,7 @@ class HedgedRequest:
     The caller must always call `end()`, however the call ended.
     """
 
-    def __init__(
-        self,
-        route: Route,
-        silent: Any,
-        others: Sequence[str],
-        ask: Callable[[str], Awaitable[Any]],
-    ) -> None:
+    def __init__(self, route: Route, silent: Any, others: Sequence[str], ask: Callable[[str], Awaitable[Any]]) -> None:
         self.answer: Any = None
         self.address = ""  # the node that responded
         self.maybe_happened = False
@@ -45,8 +39,7 @@ class HedgedRequest:
         self._ask = ask
         self._hint = ""  # the leader that the last refusal named
         self._task: asyncio.Task[None] | None = None
-        loop = asyncio.get_running_loop()
-        self._timer = loop.call_later(SILENCE_S, self._begin) if others else None
+        self._timer = asyncio.get_running_loop().call_later(SILENCE_S, self._begin) if others else None
 
     def _begin(self) -> None:
         self._task = asyncio.get_running_loop().create_task(self._run())

@@ -37,7 +37,7 @@ class LeaderCaller:
         """Connect to the nodes at `addresses`. If the key file is encrypted, pass the decrypted PEM as `key`."""
         if not addresses:
             raise ValueError("addresses: at least one node is needed")
-        self._shown = TlsIdentity(tls, key)
+        self._identity = TlsIdentity(tls, key)
         self._addresses = tuple(addresses)
         self._channels = self._connected()
         self.node_count = len(self._channels)
@@ -73,7 +73,7 @@ class LeaderCaller:
         await asyncio.gather(*(channel.close() for channel in channels))
 
     def _connected(self) -> dict[str, grpc.aio.Channel]:
-        credentials, options = self._shown.channel_credentials(), self._shown.options(TO_NODE)
+        credentials, options = self._identity.channel_credentials(), self._identity.options(TO_NODE)
         return {address: grpc.aio.secure_channel(address, credentials, options=options) for address in self._addresses}
 
     def renewed(self) -> dict[str, grpc.aio.Channel]:
@@ -87,7 +87,7 @@ class LeaderCaller:
 
         Calls use the old channels until then, so that none has to wait for a handshake.
         """
-        if now_s >= self._reload_at_s or self._shown.is_outdated:
+        if now_s >= self._reload_at_s or self._identity.is_outdated:
             self._reload()
         if self._next:
             state = self._next[self._route.address].get_state(try_to_connect=True)
@@ -95,7 +95,7 @@ class LeaderCaller:
                 self._move_over()
 
     def _reload(self) -> None:
-        if self._shown.renew():
+        if self._identity.renew():
             self._retire(self._next)
             self._next, self._move_by_s = self._connected(), self._reload_at_s + HANDSHAKE_S_MAX
         self._reload_at_s = time.monotonic() + RELOAD_EVERY_S
@@ -152,33 +152,27 @@ class LeaderCaller:
     async def _attempt(
         self, attempts: Attempts, stub: type[Any], method: str, request: Any, timeout_s: float, *, waits: bool
     ) -> Any:
+        def ask(node: str) -> Any:
+            return self._method(node, stub, method)(request, timeout=timeout_s, metadata=METADATA.get())
+
         address = self._route.address
-        call = self._method(address, stub, method)(request, timeout=timeout_s, metadata=METADATA.get())
-        rescue = self._rescue(call, address, stub, method, request, timeout_s)
+        call = ask(address)
+        others = [other for other in self._addresses if other != address]
+        hedge = HedgedRequest(self._route, call, others, ask)
         if waits:
-            rescue.end()
+            hedge.end()
         try:
             answer = await call
         except asyncio.CancelledError:
             task = asyncio.current_task()
-            if not rescue.address or (task is not None and task.cancelling()):
+            if not hedge.address or (task is not None and task.cancelling()):
                 raise  # the caller has given up
-            return rescue.answer
+            return hedge.answer
         finally:
-            rescue.end()
-            attempts.maybe_happened |= rescue.maybe_happened
+            hedge.end()
+            attempts.maybe_happened |= hedge.maybe_happened
         self._route.answered = address
         return answer
-
-    def _rescue(
-        self, call: Any, address: str, stub: type[Any], method: str, request: Any, timeout_s: float
-    ) -> HedgedRequest:
-        others = [other for other in self._addresses if other != address]
-
-        def ask(other: str) -> Any:
-            return self._method(other, stub, method)(request, timeout=timeout_s, metadata=METADATA.get())
-
-        return HedgedRequest(self._route, call, others, ask)
 
     def _method(self, address: str, stub: type[Any], method: str) -> Any:
         key = (address, stub, method)

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from kibubu.overdraft.v1 import overdraft_pb2 as pb
-from kibubu.overdraft.v1 import overdraft_pb2_grpc
 from kibubu.payments.v1 import payments_pb2
 
-from kibubu_client.calls import Calls
+from kibubu_client.calls import Calls, Rpc
 
 LOAN_BOOK_AMOUNTS = ("opening", "borrowed", "fees", "repaid", "written_off", "adjusted", "closing")
 """The amounts of a LoanBookLine, without the suffix `_minor`."""
@@ -22,26 +19,11 @@ def agree_to_borrow(payment: payments_pb2.Payment, quote: payments_pb2.QuotePaym
 
 
 class OverdraftCalls(Calls):
+    manage_overdraft = Rpc(pb.ManageOverdraftRequest, pb.ManageOverdraftResponse)
+    set_overdraft_limits = Rpc(pb.SetOverdraftLimitsRequest, pb.SetOverdraftLimitsResponse)
+    overdrafts = Rpc(pb.ListOverdraftsRequest, pb.ListOverdraftsResponse)
+    loan_book = Rpc(pb.GetLoanBookRequest, pb.GetLoanBookResponse)
+
     async def overdraft_terms(self, currency: str) -> pb.GetOverdraftTermsResponse:
         request = pb.GetOverdraftTermsRequest(currency=currency)
-        response: pb.GetOverdraftTermsResponse = await self._overdraft("GetOverdraftTerms", request)
-        return response
-
-    async def manage_overdraft(self, request: pb.ManageOverdraftRequest) -> pb.ManageOverdraftResponse:
-        response: pb.ManageOverdraftResponse = await self._overdraft("ManageOverdraft", request)
-        return response
-
-    async def set_overdraft_limits(self, request: pb.SetOverdraftLimitsRequest) -> pb.SetOverdraftLimitsResponse:
-        response: pb.SetOverdraftLimitsResponse = await self._overdraft("SetOverdraftLimits", request)
-        return response
-
-    async def overdrafts(self, request: pb.ListOverdraftsRequest) -> pb.ListOverdraftsResponse:
-        response: pb.ListOverdraftsResponse = await self._overdraft("ListOverdrafts", request)
-        return response
-
-    async def loan_book(self, request: pb.GetLoanBookRequest) -> pb.GetLoanBookResponse:
-        response: pb.GetLoanBookResponse = await self._overdraft("GetLoanBook", request)
-        return response
-
-    async def _overdraft(self, method: str, request: Any) -> Any:
-        return await self._leader.call(overdraft_pb2_grpc.OverdraftServiceStub, method, request, self._deadline_s)
+        return await self._call(request, pb.GetOverdraftTermsResponse)

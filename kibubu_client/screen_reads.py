@@ -18,8 +18,8 @@ from kibubu.payments.v1 import payments_pb2 as p
 from kibubu.screens.v1 import screens_pb2, screens_pb2_grpc
 
 from kibubu_client.batching import Batcher
-from kibubu_client.habits import HABITS_IN_CALL_MAX
 from kibubu_client.leader import LeaderCaller
+from kibubu_client.payments import HABITS_IN_CALL_MAX
 
 READS_IN_REQUEST_MAX = 512
 REQUEST_INTERVAL_S = 0.008  # one request costs as much as ten reads in it, so a busy client batches them

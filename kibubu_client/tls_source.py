@@ -67,7 +67,7 @@ class TlsSource:
             try:
                 if (found := self._read()) != self.pems:
                     check_replacement(self.pems, found, datetime.datetime.now(datetime.UTC))
-                    self._take_up(found)
+                    self._use(found)
                 self.problem = ""
             except (OSError, ValueError) as error:
                 if str(error) != self.problem:
@@ -76,7 +76,7 @@ class TlsSource:
                     )
                 self.problem = str(error)
 
-    def _take_up(self, found: Pems) -> None:
+    def _use(self, found: Pems) -> None:
         before, self.pems = self.pems, found
         if (former := _ids_in(before.ca)) != (trusted := _ids_in(found.ca)):
             self._callers = {}
