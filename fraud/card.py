@@ -54,15 +54,9 @@ def later_tables(report: Card) -> list[Table]:
         shares = (f"{report[key][name]:.1%}" for key in ("recall_by_typology", "value_met_by_typology"))
         kinds.append([in_words(name), f"{count:,}", *shares])
     rarer = [["fraud rate, real and configured", "honest payments flagged", "victims' money flagged", "precision"]]
-    rarer += [
-        [
-            f"1 in {1 / row['fraud_share']:,.0f}",
-            f"{row['honest_met_share']:.4%}",
-            f"{row['value_met_share']:.1%}",
-            f"{row['precision']:.1%}",
-        ]
-        for row in report["at_fraud_shares"]
-    ]
+    for row in report["at_fraud_shares"]:
+        shares = (f"{row[key]:.1%}" for key in ("value_met_share", "precision"))
+        rarer.append([f"1 in {1 / row['fraud_share']:,.0f}", f"{row['honest_met_share']:.4%}", *shares])
     groups = report["honest_by_group"]
     return [kinds, *([friction.rows_of(groups, report["days"])] if groups else []), rarer]
 

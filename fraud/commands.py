@@ -9,19 +9,19 @@ from pathlib import Path
 from typing import Protocol
 
 from fraud import comparison, holdout, shipped, train
+from fraud.card import Card
 from fraud.comparison import compare
-from fraud.fitting import Budget
+from fraud.fitting import Budget, Echo
 from fraud.ledger.replay import AccountFacts, LogEntry
 from fraud.ledger.store import HistoryFolder, split_with_enough_frauds
-from fraud.model import load_model
+from fraud.model import SHIPPED, load_model
 from fraud.paysim import train as paysim
 from fraud.simulate import simulate
 from fraud.simulate.files import read_history, write_simulated
 from fraud.trial import Figures, Table, Trial, detail_tables, route_table, target_table
 from node.ledger.fraud_costs import Costs, costs_from
 
-Echo = Callable[[str], None]
-SHIPPED_MODEL = Path(__file__).parent / "model"
+SHIPPED_MODEL = SHIPPED
 EVALUATION_BUDGET = Budget(trees_max=200, seeds=1, settings=((6, 0.1, 6.0, 0.7),))
 
 
@@ -39,11 +39,15 @@ class Search:
         return budget.searching(self.trials, self.minutes, seed)
 
 
+def _echo_result(card: Card, output: Path, last_line: Callable[[Card], str], echo: Echo) -> None:
+    echo(f"wrote {output}/model.cbm {card['model_sha256'][:8]}, its card and metrics.json")
+    echo(last_line(card["report"]))
+
+
 def train_paysim(data: Path, output: Path, seed: int, echo: Echo, search: Search, *, allow_leaky: bool) -> None:
     """Train a model on a PaySim file, and print its evaluation as the last line. Raises DataError for invalid data."""
     card = paysim.train(data, output, seed, search.of(Budget(), seed), echo, allow_leaky=allow_leaky)
-    echo(f"wrote {output}/model.cbm {card['model_sha256'][:8]}, its card and metrics.json")
-    echo(paysim.last_line(card["report"]))
+    _echo_result(card, output, paysim.last_line, echo)
 
 
 def train_kibubu(
@@ -59,14 +63,12 @@ def train_kibubu(
 ) -> None:
     """Train a model on a Parquet file or, without one, on a simulated population. Raises DataError for invalid data."""
     if data is None:
-        card = shipped.make(
-            customers, days, seed, output, search.of(shipped.BUDGET, seed), echo, allow_leaky=allow_leaky
-        )
+        budget = search.of(shipped.BUDGET, seed)
+        card = shipped.make(customers, days, seed, output, budget, echo, allow_leaky=allow_leaky)
     else:
         history, source = read_history(data), {"source": data.name}
         card = train.train(history, source, seed, output, search.of(train.BUDGET, seed), echo, allow_leaky=allow_leaky)
-    echo(f"wrote {output}/model.cbm {card['model_sha256'][:8]}, its card and metrics.json")
-    echo(train.last_line(card["report"]))
+    _echo_result(card, output, train.last_line, echo)
 
 
 class Log(Protocol):
@@ -117,8 +119,7 @@ def train_ledger(
               "label_maturity_days": maturity_days, "unseen_from_ns": unseen_from_ns}  # fmt: skip
     budget = search.of(train.BUDGET, seed)
     card = train.train(history, source, seed, output, budget, echo, allow_leaky=allow_leaky, by_payments=True)
-    echo(f"wrote {output}/model.cbm {card['model_sha256'][:8]}, its card and metrics.json")
-    echo(train.last_line(card["report"]))
+    _echo_result(card, output, train.last_line, echo)
 
 
 def evaluate(
@@ -145,12 +146,10 @@ def decide(
     """
     model = load_model(model_dir)  # first, so that a broken model is reported at once
     history = simulate(customers, days, seed) if data is None else read_history(data)
-    later = train.Split(history).later
+    later = history.only(train.Split(history).later)
     costs = costs_from({**asdict(Costs()), **model.card["costs"]})
-    tried = holdout.bands(
-        model.probabilities(history.features[later]), history.amounts_minor[later], history.fraud[later],
-        history.cases[later], costs, model.stakes.of(history.features[later]),
-    )  # fmt: skip
+    scores, stakes_minor = model.probabilities(later.features), model.stakes.of(later.features)
+    tried = holdout.bands(scores, later.amounts_minor, later.fraud, later.cases, costs, stakes_minor)
     return holdout.rows_of_bands(tried), tried
 
 

@@ -29,17 +29,22 @@ from sklearn.preprocessing import StandardScaler
 
 from fraud.card import later_tables
 from fraud.evaluate import at_alert_rate, average_precision, calibration_error, fit_platt, logit, platt, victims_saved
-from fraud.fitting import Budget, probabilities
+from fraud.fitting import Budget, Echo, probabilities
 from fraud.holdout import ALERT_RATES, PREVALENCES, report
 from fraud.simulate import SimulatedHistory, Typology
 from fraud.train import HONEST_ROWS_MAX, Split, learn
 from node.ledger.features import FEATURE_NAMES
 from node.ledger.fraud_costs import Costs
 
+mpl.use("agg")
+
+ALERTS_FOR_TYPOLOGIES = 0.005
+_TEMPLATES = Environment(loader=PackageLoader("fraud", ""), autoescape=True, undefined=StrictUndefined)
+
+Floats = npt.NDArray[np.float64]
 Rows = npt.NDArray[np.float32]
 Labels = npt.NDArray[np.int8]
-Scorer = Callable[[Rows], npt.NDArray[np.float64]]
-_AT = {name: number for number, name in enumerate(FEATURE_NAMES)}
+Scorer = Callable[[Rows], Floats]
 
 
 def fixed_rules(_rows: Rows, _labels: Labels, _seed: int) -> Scorer:
@@ -47,7 +52,7 @@ def fixed_rules(_rows: Rows, _labels: Labels, _seed: int) -> Scorer:
 
     def score(rows: Rows) -> npt.NDArray[np.float64]:
         def f(name: str) -> Rows:
-            return rows[:, _AT[name]]
+            return rows[:, FEATURE_NAMES.index(name)]
 
         points = (
             ((f("payee_is_new") > 0) & (f("drained_share_1h") > 0.8)).astype(np.float64)
@@ -90,11 +95,6 @@ BASELINES: dict[str, Callable[[Rows, Labels, int], Scorer]] = {
 }
 
 
-ALERTS_FOR_TYPOLOGIES = 0.005
-Floats = npt.NDArray[np.float64]
-Echo = Callable[[str], None]
-
-
 @dataclass(frozen=True, slots=True)
 class Compared:
     labels: npt.NDArray[np.int8]  # the labels of the held-out days
@@ -110,8 +110,8 @@ def compare(
     """Train, calibrate and measure every model. Raises DataError if one of the three periods contains no fraud."""
     split = Split(history)
     scores: dict[str, Floats] = {}
+    chosen = _sample(history, split.earlier, seed)
     for name, train in BASELINES.items():
-        chosen = _sample(history, split.earlier, seed)
         score = train(history.features[chosen], history.fraud[chosen], seed)
         scores[name] = _calibrated(score(history.features), history, split, log_odds=name != "rules alone")
         echo(f"{name}: trained")
@@ -121,9 +121,16 @@ def compare(
     # a mule's transfer moves money that was counted when it left the victim
     once = later & (history.typology != Typology.MULE)
     measures = {name: _measures(history, values, once) for name, values in scores.items()}
-    typologies = _typologies(history, scores["CatBoost"], later)
-    if leave_one_out:
-        _leave_one_out(history, split, seed, budget, typologies, echo)
+    typologies: dict[str, dict[str, float]] = {}
+    for kind in Typology:
+        rows, name = later & (history.typology == kind), kind.name.lower()
+        if not kind or not rows.any():
+            continue
+        row = typologies[name] = {"rows": int(rows.sum()), "recall": _recall(scores["CatBoost"], later, rows)}
+        if leave_one_out:
+            without = learn(history, split.earlier & (history.typology != kind), seed, budget, lambda _: None)
+            row["recall_unseen"] = _recall(probabilities(without.classifier, history.features), later, rows)
+            echo(f"without {name.replace('_', ' ')}: recall {row['recall_unseen']:.3f} against {row['recall']:.3f}")
     on_later_days = {name: values[once] for name, values in scores.items()}
     log_odds, share = logit(scores["CatBoost"][later]), float(history.fraud[split.middle].mean())
     decided = report(history.only(later), log_odds, share, share, Costs())
@@ -137,10 +144,8 @@ def _sample(history: SimulatedHistory, where: npt.NDArray[np.bool_], seed: int) 
 
 
 def _calibrated(values: Floats, history: SimulatedHistory, split: Split, *, log_odds: bool = True) -> Floats:
-    p = np.clip(values, 1e-12, 1 - 1e-12)
-    raw = np.log(p) - np.log1p(-p) if log_odds else values
-    slope, shift = fit_platt(raw[split.middle], history.fraud[split.middle])
-    return platt(raw, slope, shift)
+    raw = logit(np.clip(values, 1e-12, 1 - 1e-12)) if log_odds else values
+    return platt(raw, *fit_platt(raw[split.middle], history.fraud[split.middle]))
 
 
 def _measures(history: SimulatedHistory, scores: Floats, later: npt.NDArray[np.bool_]) -> dict[str, Any]:
@@ -164,49 +169,13 @@ def at_prevalence(labels: npt.NDArray[Any], p: Floats, prevalence: float) -> dic
     weight = prevalence * (1 - share) / (share * (1 - prevalence))
     weights = np.where(labels == 1, weight, 1.0)
     odds = p / np.maximum(1 - p, 1e-12) * weight
-    shifted = odds / (1 + odds)
-    order = np.argsort(shifted, kind="stable")
-    gap = 0.0
-    for part in np.array_split(order, 20):
-        gap += abs(float(np.sum(weights[part] * (shifted[part] - labels[part]))))
-    return {
-        "prevalence": prevalence,
-        "auprc": average_precision(labels, p, weights),
-        "calibration_error": gap / float(weights.sum()),
-    }
+    error = calibration_error(labels, odds / (1 + odds), weights=weights)
+    return {"prevalence": prevalence, "auprc": average_precision(labels, p, weights), "calibration_error": error}
 
 
-def _typologies(history: SimulatedHistory, scores: Floats, later: npt.NDArray[np.bool_]) -> dict[str, dict[str, float]]:
-    threshold = np.quantile(scores[later], 1 - ALERTS_FOR_TYPOLOGIES)
-    found: dict[str, dict[str, float]] = {}
-    for kind in Typology:
-        rows = later & (history.typology == kind)
-        if kind and rows.any():
-            found[kind.name.lower()] = {"rows": int(rows.sum()), "recall": float((scores[rows] >= threshold).mean())}
-    return found
-
-
-def _leave_one_out(
-    history: SimulatedHistory,
-    split: Split,
-    seed: int,
-    budget: Budget,
-    typologies: dict[str, dict[str, float]],
-    echo: Echo,
-) -> None:
-    """For each kind of fraud, train without that kind and add the recall on it to `typologies`."""
-    for name, row in typologies.items():
-        kind = Typology[name.upper()]
-        fitted = learn(history, split.earlier & (history.typology != kind), seed, budget, lambda _: None)
-        scores = probabilities(fitted.classifier, history.features)
-        threshold = np.quantile(scores[split.later], 1 - ALERTS_FOR_TYPOLOGIES)
-        rows = split.later & (history.typology == kind)
-        row["recall_unseen"] = float((scores[rows] >= threshold).mean())
-        echo(f"without {name.replace('_', ' ')}: recall {row['recall_unseen']:.3f} against {row['recall']:.3f}")
-
-
-mpl.use("agg")
-_TEMPLATES = Environment(loader=PackageLoader("fraud", ""), autoescape=True, undefined=StrictUndefined)
+def _recall(scores: Floats, later: npt.NDArray[np.bool_], rows: npt.NDArray[np.bool_]) -> float:
+    """Return the share of `rows` that are among the alerts of the later days."""
+    return float((scores[rows] >= np.quantile(scores[later], 1 - ALERTS_FOR_TYPOLOGIES)).mean())
 
 
 def write_report(compared: Compared, source: str, folder: Path) -> tuple[Path, Path]:
@@ -226,17 +195,8 @@ def write_report(compared: Compared, source: str, folder: Path) -> tuple[Path, P
 
 def rows_of(compared: Compared) -> list[list[str]]:
     """Return the main comparison table, with a header and one row for each model."""
-    header = [
-        "model",
-        "AUPRC",
-        "recall 0.1 %",
-        "value 0.1 %",
-        "value, by p x amount",
-        "recall 0.5 %",
-        "before 2nd",
-        "ECE",
-    ]
-    lines = []
+    recalls = ["recall 0.1 %", "value 0.1 %", "value, by p x amount", "recall 0.5 %", "before 2nd"]
+    lines = [["model", "AUPRC", *recalls, "ECE"]]
     for name, measure in compared.measures.items():
         low, high = measure["alerts"]
         figures = (
@@ -244,11 +204,11 @@ def rows_of(compared: Compared) -> list[list[str]]:
             high["recall"], measure["victims"]["before_second"],
         )  # fmt: skip
         lines.append([name, *(f"{figure:.3f}" for figure in figures), f"{measure['calibration_error']:.5f}"])
-    return [header, *lines]
+    return lines
 
 
 def _page(compared: Compared, source: str) -> str:
-    prevalences = [["model", *(f"AUPRC, ECE at {cell['prevalence']:g}" for cell in _first(compared)["at_prevalence"])]]
+    prevalences = [["model", *(f"AUPRC, ECE at {prevalence:g}" for prevalence in PREVALENCES)]]
     for name, measure in compared.measures.items():
         cells = (f"{cell['auprc']:.3f}, {cell['calibration_error']:.6f}" for cell in measure["at_prevalence"])
         prevalences.append([name, *cells])
@@ -265,47 +225,33 @@ def _page(compared: Compared, source: str) -> str:
         typologies=typologies,
         decided=later_tables(compared.decided),
         alerts_share=ALERTS_FOR_TYPOLOGIES,
-        precision_recall=_png_base64(_precision_recall(compared)),
-        reliability=_png_base64(_reliability(compared)),
+        precision_recall=_chart("recall", "precision", _precision_recall, compared),
+        reliability=_chart("predicted probability", "observed fraud rate", _reliability, compared),
     )
 
 
-def _first(compared: Compared) -> dict[str, Any]:
-    return next(iter(compared.measures.values()))
-
-
-def _png_base64(figure: Any) -> str:
-    buffer = io.BytesIO()
+def _chart(x: str, y: str, draw: Callable[[Any, Compared], None], compared: Compared) -> str:
+    """Return a chart as a PNG file in Base64."""
+    figure, buffer = mpl.figure.Figure(figsize=(7, 4)), io.BytesIO()
+    axes = figure.subplots(subplot_kw={"xlabel": x, "ylabel": y})
+    axes.grid(alpha=0.3)
+    draw(axes, compared)
+    axes.legend()
     figure.savefig(buffer, format="png", dpi=110, bbox_inches="tight")
     return base64.b64encode(buffer.getvalue()).decode()
 
 
-def _axes(x: str, y: str) -> tuple[Any, Any]:
-    figure = mpl.figure.Figure(figsize=(7, 4))
-    axes = figure.subplots()
-    axes.set_xlabel(x)
-    axes.set_ylabel(y)
-    axes.grid(alpha=0.3)
-    return figure, axes
-
-
-def _precision_recall(compared: Compared) -> Any:
-    figure, axes = _axes("recall", "precision")
+def _precision_recall(axes: Any, compared: Compared) -> None:
     for name, scores in compared.scores.items():
         hits = np.cumsum(compared.labels[np.argsort(-scores, kind="stable")])
         recall, precision = hits / hits[-1], hits / np.arange(1, len(hits) + 1)
         steps = np.unique(np.searchsorted(recall, np.linspace(0, 1, 400)).clip(0, len(hits) - 1))
         axes.plot(recall[steps], precision[steps], label=name)
-    axes.legend()
-    return figure
 
 
-def _reliability(compared: Compared) -> Any:
-    figure, axes = _axes("predicted probability", "observed fraud rate")
+def _reliability(axes: Any, compared: Compared) -> None:
     for name, scores in compared.scores.items():
         order = np.argsort(scores, kind="stable")[-len(scores) // 50 :]
         parts = [part for part in np.array_split(order, 10) if len(part)]
         axes.plot([scores[p].mean() for p in parts], [compared.labels[p].mean() for p in parts], "o-", label=name)
     axes.plot([0, 1], [0, 1], color="grey", linewidth=0.8)
-    axes.legend()
-    return figure

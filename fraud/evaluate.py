@@ -12,6 +12,10 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
+LEAK_AUPRC_MAX = 0.9
+LEAK_BINS = 512
+TIES_MIN = 8  # a value that occurs this often gets its own bin
+
 Floats = npt.NDArray[np.float64]
 
 
@@ -119,26 +123,14 @@ def victims_saved(cases: npt.NDArray[Any], labels: npt.NDArray[Any], held: npt.N
     firsts.pop(0, None)
     if not firsts:
         return {"incidents": 0, "at_first": 0.0, "before_second": 0.0}
-    at_first = float(np.mean([stops[0] for stops in firsts.values()]))
-    return {
-        "incidents": len(firsts),
-        "at_first": at_first,
-        "before_second": float(np.mean([any(stops[:2]) for stops in firsts.values()])),
-    }
-
-
-LEAK_AUPRC_MAX = 0.9
-LEAK_BINS = 512
-TIES_MIN = 8  # a value that occurs this often gets its own bin
+    at_first, before_second = (float(np.mean([any(stops[:count]) for stops in firsts.values()])) for count in (1, 2))
+    return {"incidents": len(firsts), "at_first": at_first, "before_second": before_second}
 
 
 def leaky_features(
-    rows: npt.NDArray[np.float32],
-    labels: npt.NDArray[Any],
-    names: Sequence[str],
-    weights: npt.NDArray[np.float64] | None = None,
+    rows: npt.NDArray[np.float32], labels: npt.NDArray[Any], names: Sequence[str], weights: Floats | None = None
 ) -> list[tuple[str, float]]:
-    """Return (name, AUPRC) for each feature that alone exceeds AUPRC_MAX, the worst first.
+    """Return (name, AUPRC) for each feature that alone exceeds LEAK_AUPRC_MAX, the worst first.
 
     Each feature is scored by the fraud rate in narrow bins, learned on half of the rows and evaluated on the other
     half. `rows` is (n, features), and `labels` are 0 or 1. `weights` says how many rows of the data each row stands
@@ -148,8 +140,13 @@ def leaky_features(
     return sorted((pair for pair in found if pair[1] > LEAK_AUPRC_MAX), key=lambda pair: -pair[1])
 
 
+def leak_message(leaks: list[tuple[str, float]]) -> str:
+    named = ", ".join(f"{name} ({auprc:.4f})" for name, auprc in leaks)
+    return f"one feature alone passes AUPRC {LEAK_AUPRC_MAX}: {named}"
+
+
 def single_feature_auprc(
-    values: npt.NDArray[np.float32], labels: npt.NDArray[Any], weights: npt.NDArray[np.float64] | None = None
+    values: npt.NDArray[np.float32], labels: npt.NDArray[Any], weights: Floats | None = None
 ) -> float:
     weights = np.ones(len(labels)) if weights is None else weights
     bins = _bins(values)

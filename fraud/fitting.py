@@ -30,6 +30,7 @@ PLAIN_SETTINGS_MAX = 3  # more settings than this means that a search was reques
 FRAUDS_TO_STOP_MIN = 10  # with fewer frauds, early stopping is unreliable
 TRIALS_MAX = 1_000
 Setting = tuple[int, float, float, float]  # depth, learning rate, L2, share of features per tree
+Echo = Callable[[str], None]
 _RANGES = {
     "depth": [4, 5, 6, 7, 8],
     "rate": loguniform(0.03, 0.2),
@@ -84,6 +85,10 @@ class Fitted:
     tried: int  # how many settings were tried
     slice_auprc: float  # the chosen setting's validation AUPRC; -1 = no validation was done
 
+    def card_fields(self, seed: int) -> dict[str, float]:
+        """Return the fields with which the `training` part of every model card begins."""
+        return {"seed": seed, "trees": self.trees, "depth": self.depth, "learning_rate": self.learning_rate}
+
 
 def fit(
     rows: npt.NDArray[np.float32],
@@ -93,7 +98,7 @@ def fit(
     names: Sequence[str],
     seed: int,
     budget: Budget,
-    echo: Callable[[str], None],
+    echo: Echo,
     monotone: Sequence[int] | None = None,
     monotonic: Callable[[], float] = time.monotonic,
 ) -> Fitted:
@@ -113,17 +118,17 @@ def fit(
         for setting in budget.settings:
             if choices and budget.search_s and monotonic() - began_s > budget.search_s:
                 break
-            choices.append(_try(setting, learn, watch, labels[late], weights[late], seed, budget, monotone))
-            echo(
-                f"{_named(setting)}: {choices[-1].trees} trees, AUPRC {choices[-1].auprc:.4f} on the validation period"
-            )
+            classifier = _classifier(setting, budget.trees_max, seed, monotone, budget)
+            classifier.fit(learn, eval_set=watch, early_stopping_rounds=PATIENCE, use_best_model=False)
+            auprc, trees = _best_tree_count(classifier, watch, labels[late], weights[late])
+            choices.append(_Choice(setting, trees, auprc))
+            echo(f"{_named(setting)}: {trees} trees, AUPRC {auprc:.4f} on the validation period")
         best = max(choices, key=lambda choice: choice.auprc)
     everything = Pool(rows, labels, weight=weights, feature_names=list(names))
     trees = budget.trees_max if budget.is_settled else max(20, int(best.trees * (1.0 + SLICE / 2)))
     members = []
     for number in range(budget.seeds):
-        member = _classifier(best.setting, trees, seed + number, monotone, budget)
-        members.append(member.fit(everything))
+        members.append(_classifier(best.setting, trees, seed + number, monotone, budget).fit(everything))
         echo(f"trained on the whole training period with seed {seed + number}")
     merged = members[0] if len(members) == 1 else sum_models(members, weights=[1.0 / len(members)] * len(members))
     return Fitted(merged, trees, *best.setting, len(choices), best.auprc)
@@ -163,27 +168,13 @@ def _classifier(
     )  # fmt: skip
 
 
-def _try(
-    setting: Setting, learn: Pool, watch: Pool, labels: Any, weights: Any, seed: int,
-    budget: Budget, monotone: Sequence[int] | None,
-) -> _Choice:  # fmt: skip
-    """Train one setting, and return the tree count with the best validation AUPRC. Log-loss is not used, because rare
-    frauds barely affect it.
-    """
-    classifier = _classifier(setting, budget.trees_max, seed, monotone, budget)
-    classifier.fit(learn, eval_set=watch, early_stopping_rounds=PATIENCE, use_best_model=False)
-    step = max(10, classifier.tree_count_ // 30)
-    counts = [*range(step, classifier.tree_count_, step), classifier.tree_count_]
-    scored = [
-        (average_precision(labels, raw, weights), count)
-        for count, raw in zip(
-            counts,
-            (classifier.predict(watch, prediction_type="RawFormulaVal", ntree_end=n) for n in counts),
-            strict=True,
-        )
-    ]
-    auprc, trees = max(scored, key=lambda pair: pair[0])
-    return _Choice(setting, trees, float(auprc))
+def _best_tree_count(classifier: CatBoostClassifier, watch: Pool, labels: Any, weights: Any) -> tuple[float, int]:
+    """Return the best validation AUPRC and its tree count. Log-loss is not used: rare frauds barely affect it."""
+    step, scored = max(10, classifier.tree_count_ // 30), []
+    for count in (*range(step, classifier.tree_count_, step), classifier.tree_count_):
+        raw = classifier.predict(watch, prediction_type="RawFormulaVal", ntree_end=count)
+        scored.append((average_precision(labels, raw, weights), count))
+    return max(scored, key=lambda pair: pair[0])
 
 
 def log_odds(classifier: Any, rows: npt.NDArray[np.float32]) -> npt.NDArray[np.float64]:

@@ -65,14 +65,6 @@ def _of(payers: npt.NDArray[Any], held: Mask, challenged: Mask) -> dict[str, flo
 def rows_of(burden: FrictionByGroup, days: float) -> list[list[str]]:
     """Format the groups' figures as a table, header first."""
     shares = ("payers_met_share", "payers_held_share", "payments_challenged_share", "payments_held_share")
-    return [
-        [
-            f"honest payers, {days:.3g} days",
-            "number",
-            "held or challenged",
-            "held",
-            "payments challenged",
-            "payments held",
-        ],
-        *([name, f"{group['payers']:,}", *(f"{group[key]:.2%}" for key in shares)] for name, group in burden.items()),
-    ]
+    titles = ("held or challenged", "held", "payments challenged", "payments held")
+    rows = ([name, f"{group['payers']:,}", *(f"{group[key]:.2%}" for key in shares)] for name, group in burden.items())
+    return [[f"honest payers, {days:.3g} days", "number", *titles], *rows]

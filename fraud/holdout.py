@@ -14,16 +14,8 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from fraud import friction
-from fraud.evaluate import (
-    Floats,
-    at_alert_rate,
-    average_precision,
-    calibration_error,
-    platt,
-    prior_shift,
-    victims_saved,
-)
+from fraud import evaluate, friction
+from fraud.evaluate import Floats, platt, prior_shift, victims_saved
 from fraud.friction import Mask
 from fraud.simulate import DAY_NS, SimulatedHistory, Typology
 from fraud.stakes import PLAIN, Stakes
@@ -33,6 +25,13 @@ from node.ledger.statuses import FraudDecision
 
 ALERT_RATES = (0.001, 0.005)
 PREVALENCES = (1e-3, 1e-4, 1e-5)
+FRICTIONS_MINOR = (1_000.0, 3_000.0, 10_000.0, 20_000.0)
+BANDS_FROM = (0.001, 0.005, 0.02, 0.05)
+NOBODY = 1.0
+BANDS_HEADER = (
+    "friction", "challenged from", "honest challenged", "honest held", "honest refused", "victims flagged",
+    "victims challenged", "value flagged", "cost per payment",
+)  # fmt: skip
 
 
 def report(
@@ -58,15 +57,15 @@ def report(
     ranked = later.fraud[once], scores[once]
     kinds = {kind.name.lower(): rows for kind in Typology if kind and (rows := later.typology == kind).any()}
     days = min(friction.MONTH_DAYS, float(later.times_ns[-1] - later.times_ns[0] + 1) / DAY_NS)
+    alerts = [evaluate.at_alert_rate(*ranked, later.amounts_minor[once], rate, weights[once]) for rate in ALERT_RATES]
+    is_sample = (weights[honest] != 1).any()
     return {
         "payments": round(weights[once].sum()),
         "frauds": int(stolen.sum()),
         "fraud_share": _share(stolen, once, weights),
-        "auprc": average_precision(*ranked, weights[once]),
-        "at_alert_rates": [
-            asdict(at_alert_rate(*ranked, later.amounts_minor[once], rate, weights[once])) for rate in ALERT_RATES
-        ],
-        "calibration_error": calibration_error(later.fraud, platt(log_odds, 1.0, 0.0), weights=weights),
+        "auprc": evaluate.average_precision(*ranked, weights[once]),
+        "at_alert_rates": [asdict(one) for one in alerts],
+        "calibration_error": evaluate.calibration_error(later.fraud, platt(log_odds, 1.0, 0.0), weights=weights),
         "honest_held_share": _share(held, honest, weights),
         "honest_refused_share": _share(refused, honest, weights),
         "honest_challenged_share": _share(challenged, honest, weights),
@@ -79,9 +78,7 @@ def report(
         "value_met_by_typology": {name: _share(met, rows, money) for name, rows in kinds.items()},
         "days": days,
         # A sample of payments cannot show how many customers were affected.
-        "honest_by_group": friction.by_group(later, honest, held, challenged, days)
-        if (weights[honest] == 1).all()
-        else {},
+        "honest_by_group": {} if is_sample else friction.by_group(later, honest, held, challenged, days),
         "at_fraud_shares": [_at_share(later, log_odds, own_share, share, stakes_minor, costs) for share in PREVALENCES],
     }
 
@@ -115,23 +112,15 @@ def _at_share(
     }
 
 
-# Compares step-up challenge settings by what each costs honest customers, victims and the operator on held-out days.
-#
-# The effect of a challenge cannot be learned from data in which nobody was challenged. It is an assumption in the
-# costs: the share `challenge_leaks_share` of frauds succeeds despite the challenge. Everything else is counted. The
-# model decides each row as a node would.
-
-FRICTIONS_MINOR = (1_000.0, 3_000.0, 10_000.0, 20_000.0)
-BANDS_FROM = (0.001, 0.005, 0.02, 0.05)
-NOBODY = 1.0
-BANDS_HEADER = (
-    "friction", "challenged from", "honest challenged", "honest held", "honest refused", "victims flagged",
-    "victims challenged", "value flagged", "cost per payment",
-)  # fmt: skip
-
-
 @dataclass(frozen=True, slots=True)
 class Band:
+    """What one step-up challenge setting costs honest customers, victims and the operator on held-out days.
+
+    The effect of a challenge cannot be learned from data in which nobody was challenged. It is an assumption in the
+    costs: the share `challenge_leaks_share` of frauds succeeds despite the challenge. Everything else is counted. The
+    model decides each row as a node would.
+    """
+
     costs: Costs
     honest_challenged: float  # this and the next two are shares of the honest payments
     honest_held: float

@@ -18,18 +18,9 @@ from fraud.model_file import read_trees
 from fraud.stakes import Stakes, costs_in_kes, is_outside, rows_in_kes, stakes_in
 from fraud.trees import Trees, TreesError
 from kibubu_client.default_amounts import KES_REFERENCE_MINOR
-from node.ledger import features
-from node.ledger.fraud_costs import (
-    COST_MAX,
-    FIRST_COSTS,
-    STOP_LOG_ODDS,
-    Costs,
-    CostsError,
-    challenges,
-    costs_from,
-    decisions,
-    second_chances,
-)
+from node.ledger import features, fraud_costs
+from node.ledger.features import FEATURE_NAMES
+from node.ledger.fraud_costs import COST_MAX, FIRST_COSTS, STOP_LOG_ODDS, Costs, CostsError, costs_from
 from node.ledger.statuses import FraudDecision
 
 MODEL_FILE, CARD_FILE, CARD_TEXT, METRICS_FILE = "model.cbm", "card.json", "CARD.md", "metrics.json"
@@ -40,9 +31,7 @@ PROTECTION = Path(__file__).parent / "protection_model"  # for clusters that hav
 REASONS = 3
 FILE_BYTES_MAX = 256 << 20
 PASSED_ON_SHARE = 0.5  # the share of the amount that must have come from new payers
-_STOPS, _FROM_NEW, _SHARE = map(
-    features.FEATURE_NAMES.index, ("payer_stops", "from_new_share_1d", "share_of_available")
-)
+_STOPS, _FROM_NEW, _SHARE = map(FEATURE_NAMES.index, ("payer_stops", "from_new_share_1d", "share_of_available"))
 _ALLOW = int(FraudDecision.ALLOW)
 _NEEDED = ("model_sha256", "feature_schema", "platt", "costs", "golden", "drift", "report")
 
@@ -109,13 +98,12 @@ class Model:
         costs = costs or self.costs
         probabilities = self.probabilities(rows, costs).astype(np.float32)
         reasons = np.zeros((len(rows), REASONS), dtype=np.uint8)
-        if probabilities.max(initial=0) < min(
-            costs.alert_from, costs.challenge_from
-        ):  # true for most batches, which need no cost comparison
+        # Most batches need no cost comparison.
+        if probabilities.max(initial=0) < min(costs.alert_from, costs.challenge_from):
             return Scored(probabilities, reasons, np.full(len(rows), _ALLOW, np.uint8), np.zeros(len(rows), np.bool_))
         stakes_minor = self.stakes.of(rows)
-        decided = decisions(probabilities, stakes_minor, costs)
-        challenged = challenges(probabilities, stakes_minor, costs)
+        decided = fraud_costs.decisions(probabilities, stakes_minor, costs)
+        challenged = fraud_costs.challenges(probabilities, stakes_minor, costs)
         if costs.challenge_from < 1:  # A node cannot hold an outside payment, and would refuse it instead.
             challenged |= (decided == FraudDecision.HOLD) & is_outside(rows)
         if self.feature_count > _STOPS and decided.max(initial=_ALLOW) != _ALLOW:
@@ -139,7 +127,7 @@ class Model:
         again = np.flatnonzero(is_stopped & ~is_passed_on & (rows[:, _STOPS] > 0))
         if len(again):
             plain = platt(self.raw(rows[again]), self._slope, self.shift(costs))
-            again = again[second_chances(plain, self.stakes.of(rows[again]), costs)]
+            again = again[fraud_costs.second_chances(plain, self.stakes.of(rows[again]), costs)]
             challenged[again], decided[again] = True, FraudDecision.HOLD
 
     def shift(self, costs: Costs) -> float:
@@ -193,10 +181,9 @@ def load_model(folder: Path) -> Model:
         costs = costs_from(card["costs"])
         if card["feature_schema"] == features.schema_of(features.FIRST_FEATURE_COUNT):
             costs = costs_from(FIRST_COSTS | card["costs"])
+        trees = read_trees(content)
     except CostsError as error:
         raise ModelError(f"{CARD_FILE}: {error}") from error
-    try:
-        trees = read_trees(content)
     except TreesError as error:
         raise ModelError(f"{MODEL_FILE}: {error}") from error
     if trees.features_total != (count := features.COUNTS_BY_SCHEMA[card["feature_schema"]]):
@@ -244,7 +231,7 @@ def _card(folder: Path) -> tuple[dict[str, Any], bytes]:
     if not _are_numbers(raw, len(rows)):
         raise ModelError(f"{CARD_FILE}: golden.raw: must be one number a row")
     drift, report = card["drift"], card["report"]
-    if not isinstance(drift, dict) or list(drift) != [*features.FEATURE_NAMES[:count], "score"]:
+    if not isinstance(drift, dict) or list(drift) != [*FEATURE_NAMES[:count], "score"]:
         raise ModelError(f"{CARD_FILE}: drift: must have every feature and the score")
     for name, of_one in drift.items():
         if not _are_ranges(of_one):

@@ -28,7 +28,7 @@ from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
 from fraud.config import FraudConfig, load_config
-from fraud.model import FIRST, SHIPPED, Model, ModelError, Scored, load_model
+from fraud.model import FIRST, SHIPPED, Floats, Model, ModelError, Scored, load_model
 from fraud.slots import Slots, disagreements
 from kibubu_client.channels import server_credentials
 from kibubu_client.tls_source import source_of
@@ -45,6 +45,16 @@ from node.ledger import features
 from node.ledger.fraud_costs import Costs, CostsError, costs_from, hold_probability
 from node.ledger.statuses import FraudDecision
 
+ROWS_MAX = 8_190  # the largest batch of transfers
+MESSAGE_BYTES_MAX = ROWS_MAX * (features.FEATURE_COUNT * 4 + 2) + 4_096  # 2 for a row's number in CurrencyRows
+STREAMS_MAX = 64
+ROLES = frozenset({"node", "operator"})
+OPERATORS = frozenset({"operator"})
+SPIFFE_PREFIX = "spiffe://kibubu/"
+_SECONDS = (0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05)
+_ROWS = (1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1_024, 2_048, 4_096, 8_190)
+DECISIONS = (FraudDecision.ALLOW, FraudDecision.HOLD, FraudDecision.REFUSE)
+_log = logging.getLogger("kibubu.fraud")
 _ID_BYTES = 16
 _DECISION_NAMES = {int(decision): decision.name.lower() for decision in FraudDecision}
 
@@ -59,21 +69,8 @@ def trace_scores(request: fraud_pb2.ScoreRequest, decisions: bytes, model_versio
     for payment_id, parent, decision in zip(request.payment_ids, request.parent_span_ids, decisions, strict=False):
         if len(payment_id) == _ID_BYTES:
             step = TRACER.begin(payment_id, parent, started_ns=started_ns)
-            TRACER.end(
-                "score", step, {"decision": _DECISION_NAMES[decision], "model": model, "batch_rows": len(decisions)}
-            )
-
-
-ROWS_MAX = 8_190  # the largest batch of transfers
-MESSAGE_BYTES_MAX = ROWS_MAX * (features.FEATURE_COUNT * 4 + 2) + 4_096  # 2 for a row's number in CurrencyRows
-STREAMS_MAX = 64
-ROLES = frozenset({"node", "operator"})
-OPERATORS = frozenset({"operator"})
-SPIFFE_PREFIX = "spiffe://kibubu/"
-_SECONDS = (0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05)
-_ROWS = (1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1_024, 2_048, 4_096, 8_190)
-DECISIONS = (FraudDecision.ALLOW, FraudDecision.HOLD, FraudDecision.REFUSE)
-_log = logging.getLogger("kibubu.fraud")
+            attributes = {"decision": _DECISION_NAMES[decision], "model": model, "batch_rows": len(decisions)}
+            TRACER.end("score", step, attributes)
 
 
 class BadRequestError(Exception):
@@ -122,28 +119,23 @@ class ModelCollector(Collector):
             if model is not None:
                 info.add_metric([model.sha256[:8], slot], 1)
         yield info
-        psi = GaugeMetricFamily(
-            "kibubu_fraud_psi",
-            "Population stability index of the last 20,000 payments against the training data",
-            labels=["feature"],
-        )
-        for name, value in self._slots.drift.psi().items():
-            psi.add_metric([name], value)
-        yield psi
-        missing = GaugeMetricFamily(
-            "kibubu_fraud_missing_share", "Share of payments for which a feature has no value", labels=["feature"]
-        )
-        for name, value in self._slots.drift.missing_shares().items():
-            missing.add_metric([name], value)
-        yield missing
-        held = GaugeMetricFamily(
-            "kibubu_fraud_trained_alert_share", "Share of honest payments that the model card expects to be held"
-        )
-        held.add_metric([], float(self._slots.champion.card["report"]["honest_held_share"]))
-        yield held
+        about = "Population stability index of the last 20,000 payments against the training data"
+        yield _by_feature("kibubu_fraud_psi", about, self._slots.drift.psi())
+        about = "Share of payments for which a feature has no value"
+        yield _by_feature("kibubu_fraud_missing_share", about, self._slots.drift.missing_shares())
+        about = "Share of honest payments that the model card expects to be held"
+        share = float(self._slots.champion.card["report"]["honest_held_share"])
+        yield GaugeMetricFamily("kibubu_fraud_trained_alert_share", about, value=share)
 
 
-def rows_of(request: fraud_pb2.ScoreRequest) -> np.ndarray[Any, np.dtype[np.float32]]:
+def _by_feature(name: str, about: str, values: Mapping[str, float]) -> Metric:
+    gauge = GaugeMetricFamily(name, about, labels=["feature"])
+    for feature, value in values.items():
+        gauge.add_metric([feature], value)
+    return gauge
+
+
+def rows_of(request: fraud_pb2.ScoreRequest) -> Floats:
     """Validate a request's features and return them as a float32 matrix, one row per payment.
 
     Raises BadRequestError.
@@ -244,9 +236,7 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
             challenges=scored.challenges.tobytes(),
         )
 
-    def _note(
-        self, rows: np.ndarray[Any, np.dtype[np.float32]], scored: Scored, costs: Costs | None, reference_minor: int
-    ) -> None:
+    def _note(self, rows: Floats, scored: Scored, costs: Costs | None, reference_minor: int) -> None:
         shadow = self._slots.note(rows, scored, costs, reference_minor)
         if shadow is not None:
             for view, count in disagreements(scored, shadow).items():

@@ -10,13 +10,13 @@ from pathlib import Path
 import numpy as np
 
 from fraud.card import Card, write_card
-from fraud.fitting import Budget
+from fraud.fitting import Budget, Echo
 from fraud.model import SECOND, load_model
 from fraud.simulate import DAY_NS, SimulatedHistory, Typology, simulate
 from fraud.simulate.population import CUSTOMERS_MIN, DAYS_MIN
 from fraud.simulate.replay import joined
 from fraud.stakes import Stakes
-from fraud.train import WARM_UP, Echo, train
+from fraud.train import WARM_UP, train
 from fraud.trial import Trial
 
 BUDGET = Budget(
@@ -69,26 +69,18 @@ def weighted(history: SimulatedHistory) -> SimulatedHistory:
 def make(customers: int, days: int, seed: int, output: Path, budget: Budget, echo: Echo, *, allow_leaky: bool) -> Card:
     """Train a model on simulated data, run its trial, write both to `output`, and return the card. Raises DataError."""
     source = {"source": "fraud/simulate", "customers": customers, "days": days, "seed": seed}
+    history, stakes = weighted(two_populations(customers, days, seed)), Stakes(HARM_MINOR)
     card = train(
-        weighted(two_populations(customers, days, seed)),
-        source,
-        seed,
-        output,
-        budget,
-        echo,
-        allow_leaky=allow_leaky,
-        fraud_share=FRAUD_SHARE,
-        stakes=Stakes(HARM_MINOR),
+        history, source, seed, output, budget, echo, allow_leaky=allow_leaky, fraud_share=FRAUD_SHARE, stakes=stakes
     )
     echo("running the trial on another simulated population")
     trial = Trial(min(customers, TRIAL_CUSTOMERS_MAX), seed + TRIAL_SEED_STEP)
     card["trial"] = trial.whole(load_model(output), with_curve=True)
     second = load_model(SECOND)
+    milder = replace(second.costs, fraud_share=MILDER_SECOND_SHARE)
     card["earlier_trials"] = {
         "model of 0.2.0": trial.run(second),
-        f"model of 0.2.0 at 1 in {1 / MILDER_SECOND_SHARE:,.0f}": trial.run(
-            second, replace(second.costs, fraud_share=MILDER_SECOND_SHARE)
-        ),
+        f"model of 0.2.0 at 1 in {1 / MILDER_SECOND_SHARE:,.0f}": trial.run(second, milder),
     }
     write_card(card, output)
     return card

@@ -32,7 +32,10 @@ class Slots:
 
     def promote(self, model: Model) -> None:
         """Make the model the champion, and keep the old champion for rollback."""
-        self._use(model)
+        self.champion, self.previous = model, self.champion
+        self.drift = Drift(model.card["drift"])
+        if self.challenger is not None and self.challenger.sha256 == model.sha256:
+            self.challenger = None
 
     def challenge(self, model: Model) -> None:
         """Make the model the challenger, which scores payments without deciding them."""
@@ -42,14 +45,8 @@ class Slots:
         """Swap the champion with the previous model, and return it. Raises ModelError if there is no previous model."""
         if self.previous is None:
             raise ModelError("there is no model to roll back to")
-        self._use(self.previous)
+        self.promote(self.previous)
         return self.champion
-
-    def _use(self, model: Model) -> None:
-        self.champion, self.previous = model, self.champion
-        self.drift = Drift(model.card["drift"])
-        if self.challenger is not None and self.challenger.sha256 == model.sha256:
-            self.challenger = None
 
     def model_for(self, rows: npt.NDArray[np.float32]) -> Model:
         """Return the champion or, if the rows have too few features for it, an older model.

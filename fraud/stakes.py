@@ -20,6 +20,8 @@ from node.ledger.features import FEATURE_NAMES, NEVER_S
 from node.ledger.fraud_costs import Costs
 
 _AMOUNT, _PAYEE_KIND, _PAYEE_AGE = map(FEATURE_NAMES.index, ("amount_minor", "payee_kind", "payee_age_h"))
+_AMOUNTS = [at for at, name in enumerate(FEATURE_NAMES) if name.endswith("_minor")]
+_IS_ROUND = FEATURE_NAMES.index("amount_is_round")
 _OUTSIDE_AGE_H = np.float32(NEVER_S / 3_600)
 _CUSTOMER, _TILL, _PAYBILL = map(int, (AccountKind.CUSTOMER, AccountKind.TILL, AccountKind.PAYBILL))
 
@@ -53,10 +55,6 @@ def is_outside(rows: npt.NDArray[np.float32]) -> npt.NDArray[np.bool_]:
 
 def stakes_in(card: Mapping[str, Any]) -> Stakes:
     return Stakes(**{name: card[name] for name in Stakes._fields if name in card})
-
-
-_AMOUNTS = [at for at, name in enumerate(FEATURE_NAMES) if name.endswith("_minor")]
-_IS_ROUND = FEATURE_NAMES.index("amount_is_round")
 
 
 def rows_in_kes(rows: npt.NDArray[np.float32], reference_minor: int) -> npt.NDArray[np.float32]:

@@ -5,7 +5,6 @@ The split is by time, so the model is never trained on data later than the data 
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
@@ -15,8 +14,8 @@ import numpy.typing as npt
 
 from fraud import drift
 from fraud.card import Card, write_card
-from fraud.evaluate import LEAK_AUPRC_MAX, fit_platt, leaky_features, platt, prior_shift
-from fraud.fitting import Budget, Fitted, file_of, fit
+from fraud.evaluate import fit_platt, leak_message, leaky_features, platt, prior_shift
+from fraud.fitting import Budget, Echo, Fitted, file_of, fit
 from fraud.holdout import report
 from fraud.model import MODEL_FILE, sha256_of
 from fraud.model_file import read_trees
@@ -27,18 +26,13 @@ from node.ledger import features
 from node.ledger.fraud_costs import Costs
 
 BUDGET = Budget(trees_max=700, seeds=1, settings=((6, 0.11, 6.0, 0.7),))
-WARM_UP, TRAINED, CALIBRATED = (
-    0.1,
-    0.65,
-    0.75,
-)  # where warm-up, training and calibration end, as shares of the time
+# Where warm-up, training and calibration end, as shares of the time.
+WARM_UP, TRAINED, CALIBRATED = 0.1, 0.65, 0.75
 HONEST_ROWS_MAX = 300_000
 SIZE_RANGE = (0.5, 30.0)  # as multiples of the median amount
 HARM_SIZE_RANGE = (1.0, 10.0)  # amounts matter less if every fraud also does a fixed harm
 GOLDEN_ROWS = 24
 NEVER_FALLS = ("payee_is_new", "drained_share_1h", "new_payees_1d")  # risk may only rise with these
-
-Echo = Callable[[str], None]
 
 
 class Split:
@@ -84,15 +78,10 @@ def train(
     calibrated and evaluated.
     """
     split, costs = Split(history, by_payments=by_payments), costs or Costs()
-    leaks = leaky_features(
-        history.features[split.earlier],
-        history.fraud[split.earlier],
-        features.FEATURE_NAMES,
-        history.row_weights[split.earlier],
-    )
+    labels, weights = history.fraud[split.earlier], history.row_weights[split.earlier]
+    leaks = leaky_features(history.features[split.earlier], labels, features.FEATURE_NAMES, weights)
     if leaks and not allow_leaky:
-        named = ", ".join(f"{name} ({auprc:.4f})" for name, auprc in leaks)
-        raise LeakError(f"one feature alone passes AUPRC {LEAK_AUPRC_MAX}: {named}; --allow-leaky trains anyway")
+        raise LeakError(f"{leak_message(leaks)}; --allow-leaky trains anyway")
     size_range = HARM_SIZE_RANGE if stakes.harm_minor else SIZE_RANGE
     fitted = fitted or learn(history, split.earlier, seed, budget, echo, size_range)
     content = file_of(fitted.classifier)
@@ -103,7 +92,8 @@ def train(
     log_odds = slope * raw[split.later] + shift
     later = report(history.only(split.later), log_odds, own_share, fraud_share, costs, stakes)
     shift += prior_shift(own_share, fraud_share)
-    probabilities = platt(raw, slope, shift)
+    probabilities = platt(raw, slope, shift).astype(np.float32)
+    scored = np.column_stack([history.features[split.earlier], probabilities[split.earlier]])
     output.mkdir(parents=True, exist_ok=True)
     (output / MODEL_FILE).write_bytes(content)
     card: Card = {
@@ -113,17 +103,14 @@ def train(
         "fraud_share": fraud_share,
         "costs": asdict(costs),
         **stakes._asdict(),
-        "data": source
-        | {
+        "data": {
+            **source,
             "payments": len(raw),
             "fraud_share_in_training": _fraud_share(history, split.earlier),
             "leaky_features": dict(leaks),
         },
         "training": {
-            "seed": seed,
-            "trees": fitted.trees,
-            "depth": fitted.depth,
-            "learning_rate": fitted.learning_rate,
+            **fitted.card_fields(seed),
             "l2": fitted.l2,
             "features_a_tree": fitted.share,
             "settings_tried": fitted.tried,
@@ -131,7 +118,7 @@ def train(
         },
         "report": later,
         "golden": _golden(history, raw),
-        "drift": _drift(history, probabilities, split.earlier),
+        "drift": drift.reference(scored, [*features.FEATURE_NAMES, "score"]),
         "model_sha256": sha256_of(output / MODEL_FILE),
     }
     write_card(card, output)
@@ -162,13 +149,10 @@ def learn(
     if honest.sum() > HONEST_ROWS_MAX:
         kept[honest] = np.minimum(1.0, sizes[honest] * HONEST_ROWS_MAX / sizes[honest].sum())
     chosen = np.flatnonzero(where & (np.random.default_rng(seed).random(len(fraud)) < kept))
-    labels = fraud[chosen]
     weights = (history.row_weights * np.sqrt(sizes) / kept)[chosen]
     monotone = [1 if name in NEVER_FALLS else 0 for name in features.FEATURE_NAMES]
-    times = history.times_ns[chosen]
-    return fit(
-        history.features[chosen], labels, weights, times, features.FEATURE_NAMES, seed, budget, echo, monotone=monotone
-    )
+    rows, times_ns = history.features[chosen], history.times_ns[chosen]
+    return fit(rows, fraud[chosen], weights, times_ns, features.FEATURE_NAMES, seed, budget, echo, monotone)
 
 
 def last_line(report_: Card) -> str:
@@ -187,8 +171,3 @@ def _golden(history: SimulatedHistory, raw: npt.NDArray[np.float64]) -> Card:
     order = np.argsort(raw, kind="stable")
     chosen = order[np.linspace(0, len(order) - 1, GOLDEN_ROWS).astype(np.int64)]
     return {"rows": [row.tolist() for row in history.features[chosen]], "raw": raw[chosen].tolist()}
-
-
-def _drift(history: SimulatedHistory, probabilities: npt.NDArray[np.float64], earlier: npt.NDArray[np.bool_]) -> Card:
-    columns = np.column_stack([history.features[earlier], probabilities[earlier].astype(np.float32)])
-    return drift.reference(columns, [*features.FEATURE_NAMES, "score"])

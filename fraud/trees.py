@@ -130,9 +130,8 @@ def _up(value: Any, border: Any, nan_is_above: Any) -> int:
 
     It avoids a branch, which would often be mispredicted.
     """
-    return np.int64(value > border) | (
-        np.int64(nan_is_above) & np.int64(value != value)
-    )  # only NaN differs from itself
+    # Only NaN differs from itself.
+    return np.int64(value > border) | (np.int64(nan_is_above) & np.int64(value != value))
 
 
 @njit

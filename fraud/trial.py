@@ -19,11 +19,12 @@ import numpy as np
 from fraud import friction
 from fraud.friction import MONTH_DAYS
 from fraud.model import Model
-from fraud.simulate import DAY_NS, START_NS, Typology, honest, incident_plans, ledger
+from fraud.simulate import DAY_NS, START_NS, Typology, honest, ledger
 from fraud.simulate.check import ASSUMED, Answers, FraudCheck, Proofs
 from fraud.simulate.incident import Incident
+from fraud.simulate.incident_plans import FRAUD_KINDS, IncidentPlan, plan_incidents
 from fraud.simulate.population import AIRTIME, BANK, LAUNCH_DAYS, TIME, UTILITY, WALLET, Population, create_population
-from fraud.simulate.replay import SimulationRun, joined
+from fraud.simulate.replay import SimulationRun
 from node.ledger.fraud_costs import Costs
 
 INCIDENTS_PER_CUSTOMER = 0.1  # high, because a few rich victims account for most of the money
@@ -36,8 +37,39 @@ OTHER_ANSWERS = {
 ALL = "all"
 ROUTES = {"inside": 0, "by_bank": BANK, "by_wallet": WALLET, "by_airtime": AIRTIME, "by_utility": UTILITY}
 SPARE_DAYS = 5  # no incident starts in these last days
+TARGETS = {
+    "victims": 0.25,
+    "take_over": 0.05, "primed": 0.25, "day_by_day": 0.30, "after_reset": 0.30, "usual_agent": 0.30,
+    "honest_met": 0.015, "first_days_held": 0.001, "after_reset_held": 0.05,
+}  # fmt: skip
+WORDS = {
+    "take_over": "takeover: everything at once",
+    "primed": "takeover: a little first, the rest later",
+    "day_by_day": "takeover: a fifth each day",
+    "after_reset": "takeover after a PIN reset",
+    "sim_swap": "takeover after a SIM swap",
+    "usual_agent": "withdrawal at the victim's usual agent",
+    "cut_up": "many payments of the victim's usual size",
+    "customer_care": "scam: a caller poses as customer care",
+    "social": "scam: the victim is talked into paying",
+    "fake_reversal": "scam: returning money that never arrived",
+    "real_reversal": "scam: returning stolen money to a third number",
+    "float_drain": "theft of an agent's float (deposits are never stopped)",
+    "inside": "all fraud through a mule, an agent or a till",
+    "by_bank": "all fraud through a bank",
+    "by_wallet": "all fraud through another wallet",
+    "by_airtime": "all fraud through airtime",
+    "by_utility": "all fraud through an outside biller",
+    "victims": "victims who lose most of what was at stake",
+    ALL: "all customers' losses",
+    "mule": "mules' onward transfers, of the money that reached them",
+    "honest_met": "honest customers affected in 15 days",
+    "first_days_held": "honest payments held in a new operator's first 3 days",
+    "after_reset_held": "honest payments held in the day after a PIN reset",
+}
 
 Figures = dict[str, Any]
+Table = list[list[str]]
 
 
 class Stage:
@@ -46,20 +78,28 @@ class Stage:
     def __init__(self, population: Population, checked_from_day: int, days: int) -> None:
         honest.add_honest_events(population)
         events = population.events()
-        self.population, self.from_ns, self.proofs = (
-            population,
-            START_NS + checked_from_day * DAY_NS,
-            Proofs(population, events),
-        )
+        self.population = population
+        self.from_ns = START_NS + checked_from_day * DAY_NS
+        self.proofs = Proofs(population, events)
         begin, end = events[:, TIME].searchsorted([self.from_ns, self.from_ns + days * DAY_NS])
         self.events, self.columns = events[begin:end], ledger.accounts_of(population)
         ledger.fast_forward(self.columns, ledger.tariff_bands(), events[:begin])
 
-    def replay(self, plots: Sequence[incident_plans.IncidentPlan], check: FraudCheck | None = None) -> SimulationRun:
-        return SimulationRun(self.population, self.events, plots, check, self.columns)
+    @classmethod
+    def established(cls, customers: int, seed: int) -> Stage:
+        """Return a population whose first month has run unchecked, and whose second is to be measured."""
+        return cls(create_population(customers, 2 * MONTH_DAYS, seed), MONTH_DAYS, MONTH_DAYS)
+
+    def plan(self) -> list[IncidentPlan]:
+        """Draw the incidents of an established population's second month."""
+        count = int(self.population.customers * INCIDENTS_PER_CUSTOMER)
+        return plan_incidents(self.population, count, MONTH_DAYS + 1, SPARE_DAYS)
+
+    def replay(self, plans: Sequence[IncidentPlan], check: FraudCheck | None = None) -> SimulationRun:
+        return SimulationRun(self.population, self.events, plans, check, self.columns)
 
     def play(
-        self, plots: Sequence[incident_plans.IncidentPlan], model: Model, costs: Costs, answers: Answers
+        self, plans: Sequence[IncidentPlan], model: Model, costs: Costs, answers: Answers
     ) -> tuple[list[Incident], Callable[[int], friction.FrictionByGroup]]:
         """Run the plans under a fraud check.
 
@@ -67,8 +107,8 @@ class Stage:
         mules are excluded from the burden, because challenging them is not a false alarm.
         """
         check = FraudCheck(self.proofs, model, costs, answers, self.from_ns)
-        replay = self.replay(plots, check)
-        history = joined(list(replay.parts()))
+        replay = self.replay(plans, check)
+        history = replay.history()
         is_honest = ~np.isin(history.payers, history.payers[history.typology > 0])
         return replay.incidents, partial(friction.by_group, history, is_honest, *check.stops(history))
 
@@ -81,18 +121,17 @@ class Trial:
 
     def __init__(self, customers: int, seed: int) -> None:
         self._customers, self._seed = customers, seed
-        self._grown = Stage(create_population(customers, 2 * MONTH_DAYS, seed), MONTH_DAYS, MONTH_DAYS)
+        self._grown = Stage.established(customers, seed)
         self._new = Stage(create_population(customers, LAUNCH_DAYS, seed, is_new=True), 0, FIRST_DAYS)
-        incidents = int(customers * INCIDENTS_PER_CUSTOMER)
-        self._plots = incident_plans.plan_incidents(self._grown.population, incidents, MONTH_DAYS + 1, SPARE_DAYS)
+        self._plans = self._grown.plan()
 
     @cached_property
     def _at_stake_minor(self) -> list[int]:
-        return [incident.taken_minor for incident in self._grown.replay(self._plots).finished().incidents]
+        return [incident.taken_minor for incident in self._grown.replay(self._plans).finished().incidents]
 
     def run(self, model: Model, costs: Costs | None = None, answers: Answers = ASSUMED) -> Figures:
         """Run the trial once and return its figures. `costs` overrides the model card's costs."""
-        incidents, grown = self._grown.play(self._plots, model, costs or model.costs, answers)
+        incidents, grown = self._grown.play(self._plans, model, costs or model.costs, answers)
         _, new = self._new.play([], model, costs or model.costs, answers)
         return {
             "losses": self._losses(incidents),
@@ -124,7 +163,7 @@ class Trial:
         strategies = np.array([one.strategy for one in incidents])
         at_stake = np.array(self._at_stake_minor)
         taken, passed, stuck = np.array([(one.taken_minor, one.passed_minor, one.stuck_minor) for one in incidents]).T
-        kinds = {kind.name.lower(): strategies == kind for kind in incident_plans.FRAUD_KINDS}
+        kinds = {kind.name.lower(): strategies == kind for kind in FRAUD_KINDS}
         rails, of_customers = np.array([one.rail for one in incidents]), strategies != Typology.FLOAT_DRAIN
         kinds |= {name: of_customers & (rails == rail) for name, rail in ROUTES.items()} | {ALL: of_customers}
         losses = {
@@ -148,13 +187,6 @@ def _loss(at_stake_minor: Any, taken_minor: Any, stuck_minor: Any) -> dict[str, 
     }
 
 
-TARGETS = {
-    "victims": 0.25,
-    "take_over": 0.05, "primed": 0.25, "day_by_day": 0.30, "after_reset": 0.30, "usual_agent": 0.30,
-    "honest_met": 0.015, "first_days_held": 0.001, "after_reset_held": 0.05,
-}  # fmt: skip
-
-
 def headline(figures: Figures) -> dict[str, float]:
     """Return the figures that have a target.
 
@@ -171,34 +203,6 @@ def headline(figures: Figures) -> dict[str, float]:
         if group in figures[period]:
             shares[name] = figures[period][group][share]
     return shares
-
-
-Table = list[list[str]]
-WORDS = {
-    "take_over": "takeover: everything at once",
-    "primed": "takeover: a little first, the rest later",
-    "day_by_day": "takeover: a fifth each day",
-    "after_reset": "takeover after a PIN reset",
-    "sim_swap": "takeover after a SIM swap",
-    "usual_agent": "withdrawal at the victim's usual agent",
-    "cut_up": "many payments of the victim's usual size",
-    "customer_care": "scam: a caller poses as customer care",
-    "social": "scam: the victim is talked into paying",
-    "fake_reversal": "scam: returning money that never arrived",
-    "real_reversal": "scam: returning stolen money to a third number",
-    "float_drain": "theft of an agent's float (deposits are never stopped)",
-    "inside": "all fraud through a mule, an agent or a till",
-    "by_bank": "all fraud through a bank",
-    "by_wallet": "all fraud through another wallet",
-    "by_airtime": "all fraud through airtime",
-    "by_utility": "all fraud through an outside biller",
-    "victims": "victims who lose most of what was at stake",
-    ALL: "all customers' losses",
-    "mule": "mules' onward transfers, of the money that reached them",
-    "honest_met": "honest customers affected in 15 days",
-    "first_days_held": "honest payments held in a new operator's first 3 days",
-    "after_reset_held": "honest payments held in the day after a PIN reset",
-}
 
 
 def in_words(name: str) -> str:
@@ -229,17 +233,8 @@ def route_table(by_model: Mapping[str, Figures]) -> Table:
 
 
 def loss_table(figures: Figures) -> Table:
-    rows = [
-        [
-            "strategy",
-            "incidents",
-            "KES at stake",
-            "taken from the victim",
-            "lost",
-            "standard error",
-            "victims who lose most of it",
-        ]
-    ]
+    shares_header = ["taken from the victim", "lost", "standard error", "victims who lose most of it"]
+    rows = [["strategy", "incidents", "KES at stake", *shares_header]]
     for name, loss in figures["losses"].items():
         shares = (f"{loss[key]:.1%}" for key in ("taken_share", "gone_share", "gone_share_error", "lost_half_share"))
         rows.append([in_words(name), f"{loss['incidents']:,}", f"{loss['at_stake_minor'] // 100:,}", *shares])

@@ -15,9 +15,9 @@ import numpy as np
 import numpy.typing as npt
 
 from fraud.evaluate import average_precision
-from fraud.ledger.store import DAY_NS, FRAUDS_MIN, HistoryFolder, ids_of
+from fraud.ledger.store import FRAUDS_MIN, HistoryFolder, ids_of
 from fraud.paysim.errors import DataError
-from fraud.simulate import SimulatedHistory
+from fraud.simulate import DAY_NS, SimulatedHistory
 from fraud.train import CALIBRATED
 from kibubu_client.currencies import BY_NUMBER, CURRENCIES
 from node.ledger.columns import AccountKind
@@ -29,6 +29,9 @@ NEW_ACCOUNT_H, NEW_PIN_H, SELDOM_IN_7D = 30 * 24, 24, 3
 _READ = ("payer_kind", "payer_age_h", "pin_reset_age_h", "out_count_7d")
 _GROUPS = ("all", "accounts under 30 days", "seldom payers", "within a day of a new PIN")
 _MEETINGS = ("asked", "held or refused", "either", "would be asked", "would be held or refused")
+ALERT_RATE = 0.005
+
+Scorer = Callable[[npt.NDArray[np.float32]], npt.NDArray[Any]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,35 +54,25 @@ def impact_of(folder: HistoryFolder, labels: Mapping[bytes, bool], days: float, 
         is_fraud = np.array([labels.get(one, False) for one in ids_of(paid)], np.bool_)
         is_honest, is_new = ~is_fraud & (kind == AccountKind.CUSTOMER), age_h < NEW_ACCOUNT_H
         is_question, is_stop, watched = paid["decision"] == FraudDecision.CHALLENGE, paid["held"] != 0, paid["watched"]
-        meetings = (
-            is_question,
-            is_stop & ~is_question,
-            is_stop,
-            watched == WatchOnlyDecision.ASK,
-            watched > WatchOnlyDecision.ASK,
-        )
+        would_ask, would_stop = watched == WatchOnlyDecision.ASK, watched > WatchOnlyDecision.ASK
+        meetings = (is_question, is_stop & ~is_question, is_stop, would_ask, would_stop)
         for group, belongs in enumerate((is_honest, is_new, ~is_new & (weekly < SELDOM_IN_7D), pin_h < NEW_PIN_H)):
             for column, happened in enumerate((is_honest, *meetings)):
                 met[group, column, paid["payer"][is_honest & belongs & happened]] = True
         is_first, is_alert = paid["answer"] == 0, is_stop | (watched != 0)
         totals += [(is_first & one).sum() for one in (is_first, is_alert, is_fraud, is_fraud & is_alert)]
         newest.extend(_payments(paid[is_first & is_alert], labels))
-    groups = [
-        [name, f"{payers:,}", *(f"{count:,} ({count / max(payers, 1):.2%})" for count in counts)]
-        for name, (payers, *counts) in zip(_GROUPS, met.sum(axis=2).tolist(), strict=True)
-    ]
     columns = [name.replace(" ", "_") for name in ("payers", *_MEETINGS)]
-    names = ("payments", "stopped", "frauds", "frauds_stopped")
-    figures: dict[str, object] = dict(zip(names, totals.tolist(), strict=True))
-    figures["groups"] = [
-        {"group": name, **dict(zip(columns, counts, strict=True))}
-        for name, counts in zip(_GROUPS, met.sum(axis=2).tolist(), strict=True)
-    ]
+    groups, by_group = [], []
+    for name, (payers, *counts) in zip(_GROUPS, met.sum(axis=2).tolist(), strict=True):
+        groups.append([name, f"{payers:,}", *(f"{count:,} ({count / max(payers, 1):.2%})" for count in counts)])
+        by_group.append({"group": name, **dict(zip(columns, (payers, *counts), strict=True))})
+    figures = dict(zip(("payments", "stopped", "frauds", "frauds_stopped"), totals.tolist(), strict=True))
     return Impact(
         [["honest customers", "who paid", *_MEETINGS], *groups],
         [["payment", "amount", "score", "decision", "label"], *map(_line, reversed(newest))],
         "{:,} payments, of which {:,} were or would have been stopped; of {:,} known frauds, {:,}".format(*totals),
-        figures | {"newest": list(reversed(newest))},
+        {**figures, "groups": by_group, "newest": list(reversed(newest))},
     )
 
 
@@ -101,10 +94,6 @@ def _payments(paid: Records, labels: Mapping[bytes, bool]) -> Iterator[dict[str,
 def _line(payment: Mapping[str, Any]) -> list[str]:
     amount = f"{payment['currency']} {CURRENCIES[payment['currency']].plain(payment['amount_minor'])}"
     return [payment["payment_id"], amount, f"{payment['score_ppm'] / 1e6:.3f}", payment["decision"], payment["label"]]
-
-
-ALERT_RATE = 0.005
-Scorer = Callable[[npt.NDArray[np.float32]], npt.NDArray[Any]]
 
 
 @dataclass(frozen=True, slots=True)

@@ -234,21 +234,15 @@ class Replay:
     def _meet(self, numbers: npt.NDArray[Any]) -> None:
         """Load the facts of accounts that appear for the first time. Only accounts that exist get a row."""
         unknown = [n for n in numbers.tolist() if n and (n >= len(self.columns) or not self.columns[n, f.CREATED])]
-        if not unknown:
-            return
-        for facts in self.facts_of(unknown):
-            self._reserve(facts.number)
+        for facts in self.facts_of(unknown) if unknown else ():
+            if (missing := facts.number + 1 - len(self.columns)) > 0:
+                more = np.zeros((max(len(self.columns), missing), COLUMN_COUNT), np.int64)
+                self.columns = np.concatenate([self.columns, more])
             row = self.columns[facts.number]
             row[f.KIND], row[f.FLAGS], row[f.OVERDRAFT] = facts.kind, facts.flags, facts.overdraft_limit_minor
             row[f.CREATED], row[f.LEDGER] = facts.created_ns, facts.ledger
             if facts.created_ns in self.born_with_pin and not row[f.PIN_SET]:
                 row[f.PIN_SET] = facts.created_ns
-
-    def _reserve(self, number: int) -> None:
-        if number < len(self.columns):
-            return
-        more = np.zeros((max(len(self.columns), number + 1 - len(self.columns)), COLUMN_COUNT), np.int64)
-        self.columns = np.concatenate([self.columns, more])
 
 
 def _fields(records: Records, *names: str) -> Ints:

@@ -19,7 +19,7 @@ import pyarrow.parquet as pq
 
 from fraud.ledger.replay import PAID, FactsOf, LogEntry, Replay
 from fraud.paysim.errors import DataError
-from fraud.simulate.population import Typology
+from fraud.simulate.population import DAY_NS, Typology
 from fraud.simulate.replay import SimulatedHistory
 from fraud.stakes import rows_in_kes
 from fraud.train import Split
@@ -29,6 +29,15 @@ from node.ledger import features as f
 from node.ledger.records import Records, id_keys
 
 FRAUDS_MIN = {"training": 100, "calibration": 10, "comparison": 50}
+PART_ROWS = 200_000
+PAYMENTS_MAX = 4_000_000  # with more unlabelled payments than this, training uses a weighted sample
+STATE, ARRAYS = "state.json", "state-{}.npz"
+_EARLIER_SCHEMAS = [schema for schema in f.COUNTS_BY_SCHEMA if schema != f.FEATURE_SCHEMA]
+_SCHEMA = pa.schema(
+    [(name, pa.from_numpy_dtype(PAID[name])) for name in PAID.names or ()]
+    + [("f_" + name, pa.float32()) for name in f.FEATURE_NAMES]
+)
+
 Mask = npt.NDArray[np.bool_]
 
 
@@ -69,13 +78,6 @@ def ids_of(paid: Records) -> list[bytes]:
     return [keys[at : at + 16] for at in range(0, len(keys), 16)]
 
 
-def records_of(table: Any) -> Records:
-    records = np.zeros(table.num_rows, PAID)
-    for column in PAID.names or ():
-        records[column] = table[column].to_numpy()
-    return records
-
-
 def split_with_enough_frauds(history: SimulatedHistory) -> Split:
     """Split the history into training, calibration and comparison periods.
 
@@ -99,17 +101,6 @@ def split_with_enough_frauds(history: SimulatedHistory) -> Split:
     )
 
 
-PART_ROWS = 200_000
-PAYMENTS_MAX = 4_000_000  # with more unlabelled payments than this, training uses a weighted sample
-STATE, ARRAYS = "state.json", "state-{}.npz"
-DAY_NS = 86_400_000_000_000
-_EARLIER_SCHEMAS = [schema for schema in f.COUNTS_BY_SCHEMA if schema != f.FEATURE_SCHEMA]
-_SCHEMA = pa.schema(
-    [(name, pa.from_numpy_dtype(PAID[name])) for name in PAID.names or ()]
-    + [("f_" + name, pa.float32()) for name in f.FEATURE_NAMES]
-)
-
-
 class HistoryFolder:
     """The cached history of one cluster.
 
@@ -125,15 +116,14 @@ class HistoryFolder:
             self._open()
 
     def _open(self) -> None:
+        advice = "remove the folder so that the log is read again"
         try:
             state = json.loads((self.path / STATE).read_text(encoding="utf-8"))
             with np.load(self.path / ARRAYS.format(state["position"])) as stored:
                 arrays = dict(stored)
             columns, pending, pins = arrays["columns"], arrays["pending"], arrays["born_with_pin"]
         except (OSError, ValueError, KeyError) as error:
-            raise DataError(
-                f"{self.path}: cannot be read ({error}); remove the folder so that the log is read again"
-            ) from error
+            raise DataError(f"{self.path}: cannot be read ({error}); {advice}") from error
         if state["cluster"] != self._cluster:
             raise DataError(
                 f"{self.path}: belongs to the cluster {state['cluster']}, but this cluster is {self._cluster}"
@@ -143,9 +133,7 @@ class HistoryFolder:
                 file.unlink()
             return
         if state["feature_schema"] != f.FEATURE_SCHEMA:
-            raise DataError(
-                f"{self.path}: was made with other features; remove the folder so that the log is read again"
-            )
+            raise DataError(f"{self.path}: was made with other features; {advice}")
         self.parts = state["parts"]
         self.replay.position, self.replay.timestamp_ns = state["position"], state["timestamp_ns"]
         self.replay.columns, self.replay.born_with_pin = columns, set(pins.tolist())
@@ -242,4 +230,7 @@ class HistoryFolder:
             rows = np.empty((table.num_rows, len(names)), np.float32)
             for at, name in enumerate(names):
                 rows[:, at] = table[name].to_numpy()
-            yield records_of(table), rows
+            paid = np.zeros(table.num_rows, PAID)
+            for column in PAID.names or ():
+                paid[column] = table[column].to_numpy()
+            yield paid, rows

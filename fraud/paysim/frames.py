@@ -47,6 +47,8 @@ _MONEY = ("amount", "oldbalanceOrg", "oldbalanceDest")
 _TRUTH = {"true": 1.0, "false": 0.0}
 _TWO_READINGS = r"^-?[1-9][0-9]{0,2}[.,][0-9]{3}$"
 _SAMPLE_LINES = 500
+_GZIP = b"\x1f\x8b"
+_PIECE = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,19 +163,11 @@ def _places(header: Header) -> dict[str, int]:
     return {column.name: header.place_of(column, own_name_wins=True) for column in header.places}
 
 
-# Converts a PaySim file into a form that Polars can stream.
-#
-# Polars would otherwise decompress or decode it in memory.
-
-_GZIP = b"\x1f\x8b"
-_PIECE = 1 << 20
-
-
 @contextmanager
 def readable(path: Path) -> Iterator[Path]:
     """Yield the path if Polars can stream it, or else a temporary converted copy.
 
-    Raises DataError if conversion fails.
+    Polars would otherwise decompress or decode the file in memory. Raises DataError if conversion fails.
     """
     with ExitStack() as copies:
         if begins_with(path, _GZIP):

@@ -1,6 +1,8 @@
 """Computes the features of a PaySim file row by row in time order: the nodes' features, then the PaySim-only ones.
 
-Accounts, pairs and amounts are kept in fixed-size, 8-way set-associative caches, so any file fits in memory.
+Accounts, pairs and amounts are kept in fixed-size, 8-way set-associative caches, so any file fits in memory. A full
+set evicts its least recently seen entry. An entry that is seen again gets a bonus, so that senders who appear only once
+do not evict the receivers who recur.
 
 One step is one hour. The rows of a step share a timestamp, and fraud/paysim/reading.py determines their order.
 """
@@ -22,16 +24,24 @@ from node.ledger import features as f
 from node.ledger.columns import COLUMN_COUNT, AccountFlag, AccountKind, Column
 from node.ledger.statuses import TransferCode
 
-# Implements a fixed-size, 8-way set-associative cache for accounts, pairs and amounts, so any file fits in memory.
-#
-# A full set evicts its least recently seen entry. An entry that is seen again gets a bonus, so that senders who appear
-# only once do not evict the receivers who recur.
-
 CACHE_WAYS = 8
 ACCOUNT_SETS_MAX = 1 << 17  # a million accounts, 590 MB when all are in use
 PAIR_SETS_MAX = 1 << 18  # two million pairs and amounts, 56 MB
 SETS_MIN = 1 << 10
 BACK_AGAIN = 4_000_000  # the bonus in ticks for a recurring key; each row takes two ticks
+START_NS = HOME.start_ns(date(2026, 1, 1))  # so that the nodes' code sees step 0 as midnight
+FEATURE_NAMES = f.FEATURE_NAMES[: f.FIRST_FEATURE_COUNT] + extra.NAMES  # pair features come from `extra` here
+FEATURE_COUNT = len(FEATURE_NAMES)
+CUSTOMER, TILL, PRINCIPAL = int(AccountKind.CUSTOMER), int(AccountKind.TILL), int(TransferCode.PRINCIPAL)
+NO_OVERDRAW = int(AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS)
+D_POSTED, C_POSTED, KIND, FLAGS, CREATED = f.D_POSTED, f.C_POSTED, f.KIND, f.FLAGS, f.CREATED
+# Only an account's feature columns and the time when it was first seen are stored.
+FIRST, KEPT_CREATED, KEPT = int(Column.FEATURES), f.FEATURE_COLUMN_COUNT, f.FEATURE_COLUMN_COUNT + 1
+CONFIRMED_MAX = 4_000_000  # the most frauds that are recorded, 96 MB
+MATURITY_STEPS = 72  # hours until a fraud is confirmed; at most a tenth of the file's time span
+LABEL_DATES = (0.2, 0.45, 0.7)  # the fractions of the time span at which confirmed frauds are updated
+
+Floats = npt.NDArray[np.float32]
 
 
 def sets_for(entries: int, most: int) -> int:
@@ -43,11 +53,15 @@ def sets_for(entries: int, most: int) -> int:
 
 
 @njit
+def _first_slot(keys: Any, key: int) -> Any:
+    mixed = np.uint64(key) * np.uint64(0x9E3779B97F4A7C15)
+    return np.int64((mixed >> np.uint64(20)) & np.uint64(keys.shape[0] // CACHE_WAYS - 1)) * CACHE_WAYS
+
+
+@njit
 def find_in_cache(keys: Any, seen: Any, key: int, now: int) -> int:
     """Return the slot of `key`. If the key is new, evict an entry for it and return ~slot, which is negative."""
-    sets = keys.shape[0] // CACHE_WAYS
-    mixed = np.uint64(key) * np.uint64(0x9E3779B97F4A7C15)
-    first = np.int64((mixed >> np.uint64(20)) & np.uint64(sets - 1)) * CACHE_WAYS
+    first = _first_slot(keys, key)
     oldest: Any = first
     for at in range(first, first + CACHE_WAYS):
         if keys[at] == key and seen[at] != 0:
@@ -63,30 +77,11 @@ def find_in_cache(keys: Any, seen: Any, key: int, now: int) -> int:
 @njit
 def peek_in_cache(keys: Any, seen: Any, key: int) -> int:
     """Return the slot of `key`, or -1 if it is not cached. Changes nothing."""
-    sets = keys.shape[0] // CACHE_WAYS
-    mixed = np.uint64(key) * np.uint64(0x9E3779B97F4A7C15)
-    first = np.int64((mixed >> np.uint64(20)) & np.uint64(sets - 1)) * CACHE_WAYS
+    first = _first_slot(keys, key)
     for at in range(first, first + CACHE_WAYS):
         if keys[at] == key and seen[at] != 0:
             return at
     return -1
-
-
-START_NS = HOME.start_ns(date(2026, 1, 1))  # so that the nodes' code sees step 0 as midnight
-FEATURE_NAMES = f.FEATURE_NAMES[: f.FIRST_FEATURE_COUNT] + extra.NAMES  # pair features come from `extra` here
-FEATURE_COUNT = len(FEATURE_NAMES)
-CUSTOMER, TILL, PRINCIPAL = int(AccountKind.CUSTOMER), int(AccountKind.TILL), int(TransferCode.PRINCIPAL)
-NO_OVERDRAW = int(AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS)
-D_POSTED, C_POSTED, KIND, FLAGS, CREATED = f.D_POSTED, f.C_POSTED, f.KIND, f.FLAGS, f.CREATED
-# Only an account's feature columns and the time when it was first seen are stored.
-FIRST, KEPT_CREATED, KEPT = int(Column.FEATURES), f.FEATURE_COLUMN_COUNT, f.FEATURE_COLUMN_COUNT + 1
-CONFIRMED_MAX = 4_000_000  # the most frauds that are recorded, 96 MB
-
-Floats = npt.NDArray[np.float32]
-
-
-MATURITY_STEPS = 72  # hours until a fraud is confirmed; at most a tenth of the file's time span
-LABEL_DATES = (0.2, 0.45, 0.7)  # the fractions of the time span at which confirmed frauds are updated
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,6 +122,10 @@ class History:
             np.zeros(pairs, np.uint64), np.zeros(pairs, np.int64), np.zeros((pairs, extra.PAIR_WIDTH), np.float32)
         )  # fmt: skip
         self._tick, self._usual = np.zeros(1, np.int64), np.zeros(extra.USUAL_WIDTH)
+
+    @classmethod
+    def for_rows(cls, labels: Labels, rows: int) -> History:
+        return cls(labels, sets_for(2 * rows, ACCOUNT_SETS_MAX), sets_for(2 * rows, PAIR_SETS_MAX))
 
     def read(self, block: Block, wanted: npt.NDArray[np.bool_] | None = None) -> Floats:
         """Add a block to the history, and return the features of its `wanted` rows as float32 (rows, FEATURE_COUNT).
@@ -228,9 +227,8 @@ def _read(
         _lay_out(o, kept[payer], CUSTOMER, balance)
         _lay_out(d, kept[payee], TILL if merchants[i] else CUSTOMER, payee_balances[i])
         to = o if payer == payee else d
-        at_same = peek_in_cache(
-            pair_keys, pair_seen, np.uint64(amount) * odd
-        )  # transfers of exactly this amount, by anybody
+        # The transfers of exactly this amount, by anybody.
+        at_same = peek_in_cache(pair_keys, pair_seen, np.uint64(amount) * odd)
         if wanted[i]:
             at_back = peek_in_cache(pair_keys, pair_seen, destinations[i] * odd + origins[i])
             back = pairs[at_back] if at_back >= 0 else stranger

@@ -139,12 +139,10 @@ def _checked(frame: Frame, last_step: int) -> tuple[Block, npt.NDArray[np.bool_]
         raise DataError(
             f"line {frame.line(at)}: step: {step[at]} comes after {before}; the rows must be in order of time"
         )
-    amount = _number(frame, "amount", 0, AMOUNT_MAX)
-    old = _number(frame, "oldbalanceOrg", -AMOUNT_MAX, AMOUNT_MAX)
+    amount_minor = _minor(frame, "amount", 0)
+    old_minor = _minor(frame, "oldbalanceOrg")
     kinds = _types(frame)
     origin, destination = _name(frame, "nameOrig"), _name(frame, "nameDest")
-    amount_minor = np.rint(amount * 100).astype(np.int64)
-    old_minor = np.rint(old * 100).astype(np.int64)
     block = Block(
         step=step,
         type=kinds,
@@ -152,9 +150,7 @@ def _checked(frame: Frame, last_step: int) -> tuple[Block, npt.NDArray[np.bool_]
         origin=origin,
         destination=destination,
         origin_balance_minor=old_minor,
-        destination_balance_minor=np.rint(_number(frame, "oldbalanceDest", -AMOUNT_MAX, AMOUNT_MAX) * 100).astype(
-            np.int64
-        ),
+        destination_balance_minor=_minor(frame, "oldbalanceDest"),
         is_merchant=frame.cells["nameDest"].str.starts_with("M").to_numpy().astype(np.int64),
         fraud=_number(frame, "isFraud", 0, 1, whole=True).astype(np.int64),
         draw=_draw(origin, destination, amount_minor, old_minor, kinds),
@@ -168,27 +164,26 @@ def _number(frame: Frame, name: str, least: float, most: float, *, whole: bool =
         good = (numbers >= least) & (numbers <= most)
     if whole:
         good &= numbers == np.floor(numbers)
-    bad = np.flatnonzero(~good)
-    if len(bad):
-        at = int(bad[0])
-        rule = "a whole number" if whole else "a number"
-        raise DataError(
-            f"line {frame.line(at)}: {name}: must be {rule} from {least:,.0f} to {most:,.0f},"
-            f" is {frame.cells[name][at]!r}"
-        )
+    rule = "a whole number" if whole else "a number"
+    _require(frame, name, good, f"{rule} from {least:,.0f} to {most:,.0f}")
     return numbers
+
+
+def _require(frame: Frame, name: str, good: npt.NDArray[np.bool_], rule: str) -> None:
+    if not good.all():
+        at = int(good.argmin())
+        raise DataError(f"line {frame.line(at)}: {name}: must be {rule}, is {frame.cells[name][at]!r}")
+
+
+def _minor(frame: Frame, name: str, least: float = -AMOUNT_MAX) -> Ints:
+    return np.rint(_number(frame, name, least, AMOUNT_MAX) * 100).astype(np.int64)
 
 
 def _types(frame: Frame) -> Ints:
     numbers = _numbered(frame.cells["type"])
     if not numbers.all():  # PaySim's paper writes CASH-IN
         numbers = _numbered(frame.cells["type"].str.strip_chars().str.to_uppercase().str.replace(r"[-\s]", "_"))
-    bad = np.flatnonzero(numbers == 0)
-    if len(bad):
-        at = int(bad[0])
-        raise DataError(
-            f"line {frame.line(at)}: type: must be one of {', '.join(TYPES)}, is {frame.cells['type'][at]!r}"
-        )
+    _require(frame, "type", numbers != 0, f"one of {', '.join(TYPES)}")
     return numbers
 
 
@@ -210,8 +205,7 @@ def _failed(frame: Frame, block: Block) -> npt.NDArray[np.bool_]:
         return np.equal(_number(frame, FAILED, 0, 1, whole=True), 1)
     if NEW_BALANCE not in frame.cells.columns:
         return np.zeros(len(block), dtype=np.bool_)
-    new = _number(frame, NEW_BALANCE, -AMOUNT_MAX, AMOUNT_MAX)
-    stayed = np.rint(new * 100).astype(np.int64) == block.origin_balance_minor
+    stayed = _minor(frame, NEW_BALANCE) == block.origin_balance_minor
     could_not_pay = (block.origin_balance_minor > 0) & (block.amount_minor > block.origin_balance_minor)
     failed: npt.NDArray[np.bool_] = stayed & could_not_pay & (block.type != CASH_IN)
     return failed

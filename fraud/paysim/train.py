@@ -1,10 +1,8 @@
 """Implements `kibubu fraud train --format paysim`: trains on the first 70 % of a file's time and tests on the rest.
 
-The quality of the scores is measured in constant memory, with a histogram over the log-odds.
-
 The file is streamed twice: once to validate every line, and once to train and evaluate. Large numbers of honest and
 fraudulent training rows are each sampled, and weighted so that probabilities match the file. Every later row is
-evaluated. Memory use does not grow with the file (history.py, train.py).
+evaluated. Memory use does not grow with the file.
 """
 
 from __future__ import annotations
@@ -20,34 +18,33 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from fraud.evaluate import LEAK_AUPRC_MAX, leaky_features, platt
-from fraud.fitting import Budget, Fitted, file_of, fit, log_odds
+from fraud.card import Card
+from fraud.evaluate import LEAK_AUPRC_MAX, leak_message, leaky_features, platt
+from fraud.fitting import Budget, Echo, Fitted, file_of, fit, log_odds
 from fraud.model import CARD_FILE, CARD_TEXT, METRICS_FILE, MODEL_FILE, sha256_of
 from fraud.paysim.errors import DataError, LeakError
 from fraud.paysim.frames import readable
-from fraud.paysim.history import (
-    ACCOUNT_SETS_MAX,
-    FEATURE_NAMES,
-    LABEL_DATES,
-    PAIR_SETS_MAX,
-    Floats,
-    History,
-    Labels,
-    sets_for,
-)
+from fraud.paysim.history import FEATURE_NAMES, LABEL_DATES, Floats, History, Labels
 from fraud.paysim.reading import TYPES, Block, Summary, blocks, summarise
-
-# Measures the quality of scores in constant memory, with a histogram over the log-odds.
-#
-# Its resolution of one part in 8,000 keeps the error below the last printed digit.
 
 HISTOGRAM_BITS = 23  # sign, exponent and 14 bits of a float32
 _SHIFT = np.uint32(32 - HISTOGRAM_BITS)
 _SIGN = np.uint32(0x80000000)
 CALIBRATION_BINS = 20
+PROGRESS_EVERY_S = 30.0
+TRAINED = LABEL_DATES[-1]  # the share of the time span used for training
+STEPS_MIN = 10
+HONEST_ROWS_MAX, FRAUD_ROWS_MAX = 250_000, 100_000  # the most rows used for training
+PART_ROWS = 50_000  # how many rows' features are in memory at a time
+FALSE_POSITIVE_SHARES = (0.001, 0.01)
 
 
 class ScoreHistogram:
+    """Measures the quality of scores in constant memory, with a histogram over the log-odds.
+
+    Its resolution of one part in 8,000 keeps the error below the last printed digit.
+    """
+
     def __init__(self) -> None:
         self._honest, self._frauds = np.zeros(1 << HISTOGRAM_BITS, np.int64), np.zeros(1 << HISTOGRAM_BITS, np.int64)
         self._probability = np.zeros(1 << HISTOGRAM_BITS, np.float64)  # the sum of the probabilities in each bin
@@ -97,15 +94,10 @@ class ScoreHistogram:
         return float(np.abs(expected - happened).sum() / rows.sum())
 
 
-PROGRESS_EVERY_S = 30.0
-
-
 class Progress:
-    """A progress reporter. Call it with the number of rows just processed; it prints at most every EVERY_S seconds."""
+    """A progress reporter. Call it with the number of rows just processed; it prints at most every PROGRESS_EVERY_S."""
 
-    def __init__(
-        self, echo: Callable[[str], None], what: str, total: int = 0, monotonic: Callable[[], float] = time.monotonic
-    ) -> None:
+    def __init__(self, echo: Echo, what: str, total: int = 0, monotonic: Callable[[], float] = time.monotonic) -> None:
         self._echo, self._what, self._monotonic = echo, what, monotonic
         self._of = f" of {total:,}" if total else ""
         self._done, self._last_line_s = 0, monotonic()
@@ -115,16 +107,6 @@ class Progress:
         if self._monotonic() - self._last_line_s >= PROGRESS_EVERY_S:
             self._echo(f"{self._what} {self._done:,}{self._of} rows")
             self._last_line_s = self._monotonic()
-
-
-TRAINED = LABEL_DATES[-1]  # the share of the time span used for training
-STEPS_MIN = 10
-HONEST_ROWS_MAX, FRAUD_ROWS_MAX = 250_000, 100_000  # the most rows used for training
-PART_ROWS = 50_000  # how many rows' features are in memory at a time
-FALSE_POSITIVE_SHARES = (0.001, 0.01)
-
-Card = dict[str, Any]
-Echo = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,16 +140,17 @@ def _train(path: Path, output: Path, seed: int, budget: Budget, echo: Echo, *, a
     learned, first_later = _learn(path, stream, sample, border)
     leaks = leaky_features(learned.rows, learned.labels, FEATURE_NAMES, learned.weights)
     if leaks and not allow_leaky:
-        named = ", ".join(f"{name} ({auprc:.4f})" for name, auprc in leaks)
         raise LeakError(
-            f"{path}: one feature alone passes AUPRC {LEAK_AUPRC_MAX}: {named}. A model would learn how the "
+            f"{path}: {leak_message(leaks)}. A model would learn how the "
             "data was generated instead of fraud; --allow-leaky trains anyway, and the card will say so"
         )
-    fitted = fit(
-        learned.rows, learned.labels, learned.weights, learned.steps, FEATURE_NAMES, seed,
-        budget.for_rows(len(learned.labels)), echo,
-    )  # fmt: skip
-    tally = _judge(fitted.classifier, first_later, stream)
+    budget = budget.for_rows(len(learned.labels))
+    fitted = fit(learned.rows, learned.labels, learned.weights, learned.steps, FEATURE_NAMES, seed, budget, echo)
+    tally = ScoreHistogram()
+    for block, rows in chain(first_later, stream):
+        if len(block):
+            raw = log_odds(fitted.classifier, rows)
+            tally.add(raw, platt(raw, 1.0, 0.0), block.fraud)
     if not tally.frauds:
         raise DataError(f"{path}: no fraud after step {border - 1}: nothing to evaluate on")
     return _write(output, summary, learned, fitted, _report(tally, border), leaks, seed)
@@ -221,10 +204,7 @@ def _featured(
     Before `border` only sampled rows are yielded, and from `border` on all of them.
     """
     frauds, types = sum(summary.frauds_by_type.values()), summary.fraud_types
-    history = History(
-        Labels.of(summary.first_step, summary.last_step, frauds),
-        sets_for(2 * summary.rows, ACCOUNT_SETS_MAX), sets_for(2 * summary.rows, PAIR_SETS_MAX),
-    )  # fmt: skip
+    history = History.for_rows(Labels.of(summary.first_step, summary.last_step, frauds), summary.rows)
     for whole in blocks(path):
         for begin in range(0, len(whole), PART_ROWS):
             block = whole.take(slice(begin, begin + PART_ROWS))
@@ -235,34 +215,23 @@ def _featured(
 
 def _learn(
     path: Path, stream: Iterator[tuple[Block, Floats]], sample: _Sample, border: int
-) -> tuple[Learned, tuple[Block, Floats] | None]:
+) -> tuple[Learned, list[tuple[Block, Floats]]]:
     """Collect the training rows from the stream.
 
     Also returns the evaluation rows of the block that spans the border.
     """
     parts: list[tuple[Floats, Any, Any]] = []
-    later: tuple[Block, Floats] | None = None
+    later = []
     for block, rows in stream:
         middle = int(np.searchsorted(block.step, border))
         parts.append((rows[:middle], block.fraud[:middle].astype(np.int8), block.step[:middle]))
         if middle < len(block):
-            later = (block.take(slice(middle, None)), rows[middle:])
+            later.append((block.take(slice(middle, None)), rows[middle:]))
             break
     rows, labels, steps = (np.concatenate(column) for column in zip(*parts, strict=True))
     if not labels.any():
         raise DataError(f"{path}: no fraud before step {border}: nothing to learn")
     return Learned(rows, labels, steps, np.where(labels == 1, 1.0 / sample.fraud, 1.0 / sample.honest)), later
-
-
-def _judge(
-    classifier: Any, first: tuple[Block, Floats] | None, stream: Iterator[tuple[Block, Floats]]
-) -> ScoreHistogram:
-    tally = ScoreHistogram()
-    for block, rows in chain([first] if first else [], stream):
-        if len(block):
-            raw = log_odds(classifier, rows)
-            tally.add(raw, platt(raw, 1.0, 0.0), block.fraud)
-    return tally
 
 
 def _report(tally: ScoreHistogram, border: int) -> Card:
@@ -299,13 +268,7 @@ def _write(
             "training_frauds": int(learned.labels.sum()),
             "leaky_features": dict(leaks),
         },
-        "training": {
-            "seed": seed,
-            "trees": fitted.trees,
-            "depth": fitted.depth,
-            "learning_rate": fitted.learning_rate,
-            "slice_auprc": fitted.slice_auprc,
-        },
+        "training": {**fitted.card_fields(seed), "slice_auprc": fitted.slice_auprc},
         "strongest_features": {FEATURE_NAMES[k]: round(float(importance[k]), 3) for k in strongest},
         "report": report,
         "model_sha256": sha256_of(output / MODEL_FILE),
@@ -319,12 +282,10 @@ def _write(
 def _card_text(card: Card) -> str:
     data, report, training = card["data"], card["report"], card["training"]
     leaky = ", ".join(f"`{name}` ({auprc:.3f})" for name, auprc in data["leaky_features"].items())
-    warning = (
-        f"\n**The data leaks: one feature alone passes AUPRC {LEAK_AUPRC_MAX}: {leaky}. Do not use this model.**\n"
-    )
+    warning = f"The data leaks: one feature alone passes AUPRC {LEAK_AUPRC_MAX}: {leaky}. Do not use this model."
     lines = [
         f"# Fraud model {card['model_sha256'][:8]} (PaySim format)",
-        warning if leaky else "",
+        f"\n**{warning}**\n" if leaky else "",
         f"Trained on the first {TRAINED:.0%} of the time: {data['training_rows']:,} rows with "
         f"{data['training_frauds']:,} frauds of the types {', '.join(data['fraud_types'])}; {training['trees']} trees "
         f"of depth {training['depth']} for each seed.",

@@ -117,9 +117,8 @@ def target_table(figures: Figures, baseline: Figures) -> Table:
         required, goal = (one * (1 if name in _COSTS else earlier[name]) for one in _TARGETS[name])
         result = "goal met" if share <= goal else "met" if share <= required else "missed"
         ratio = f"{share / earlier[name]:.2f}" if earlier[name] else "-"
-        rows.append(
-            [_title(name), f"{earlier[name]:.2%}", f"{share:.2%}", ratio, f"{required:.2%}", f"{goal:.2%}", result]
-        )
+        measured = [f"{earlier[name]:.2%}", f"{share:.2%}", ratio]
+        rows.append([_title(name), *measured, f"{required:.2%}", f"{goal:.2%}", result])
     return rows
 
 
@@ -130,12 +129,8 @@ def ablation_table(figures: Figures) -> Table:
         ["as set", *(f"{one:.2%}" for one in whole.values())],
     ]
     for control, shares in figures["variants"].items():
-        rows.append(
-            [
-                control,
-                *(f"{shares[name]:.2%} ({100 * (shares[name] - one):+.2f})" for name, one in whole.items()),
-            ]
-        )
+        cells = (f"{shares[name]:.2%} ({100 * (shares[name] - one):+.2f})" for name, one in whole.items())
+        rows.append([control, *cells])
     return rows
 
 

@@ -23,12 +23,15 @@ from node import protection
 from node.ledger import features as f
 from node.ledger import fraud_stops, relations
 from node.ledger.columns import AccountKind
-from node.ledger.fraud_costs import Costs
 from node.ledger.statuses import FraudDecision
 from node.protection import NO_OBSTACLES, Exit, Facts, Obstacles, Reach
 from node.protection_settings import Protection
 
 SIM_COOL_DOWN_FROM_MINOR = 1_000_00
+_EXITS: dict[int, Exit] = {
+    AccountKind.CUSTOMER: Exit.PERSON, AccountKind.AGENT: Exit.CASH, AccountKind.AIRTIME: Exit.AIRTIME,
+    AccountKind.LIQUIDITY: Exit.PARTNER,
+}  # fmt: skip
 
 Recipient = tuple[int, int]  # an account, and the destination behind it if it is a partner's
 
@@ -102,26 +105,16 @@ def cool_down(columns: Ints, payment: Ints, *, after_swap: bool = True, after_re
     return NO_OBSTACLES
 
 
-_EXITS: dict[int, Exit] = {
-    AccountKind.CUSTOMER: Exit.PERSON, AccountKind.AGENT: Exit.CASH, AccountKind.AIRTIME: Exit.AIRTIME,
-    AccountKind.LIQUIDITY: Exit.PARTNER,
-}  # fmt: skip
-
-
-def protected(
-    model: Model | None, settings: Protection, costs: Costs | None = None, *, learns: bool = True,
-    reviews_waits: bool = True,
-) -> Defend:  # fmt: skip
+def protected(model: Model | None, settings: Protection, *, learns: bool = True, reviews_waits: bool = True) -> Defend:
     """Return the defences of a node with these settings. Unless it `learns`, reports affect no later payment."""
-    return lambda stage: Controls(stage, model, settings, costs, learns=learns, reviews_waits=reviews_waits)
+    return lambda stage: Controls(stage, model, settings, learns=learns, reviews_waits=reviews_waits)
 
 
 class Controls(Defences):
     def __init__(
-        self, stage: Stage, model: Model | None, settings: Protection, costs: Costs | None = None, *,
-        learns: bool = True, reviews_waits: bool = True,
-    ) -> None:  # fmt: skip
-        super().__init__(stage.proofs, model, costs, ASSUMED, stage.from_ns)
+        self, stage: Stage, model: Model | None, settings: Protection, learns: bool = True, reviews_waits: bool = True
+    ) -> None:
+        super().__init__(stage.proofs, model, None, ASSUMED, stage.from_ns)
         self._settings, self._learns, self._reviews_waits = settings, learns, reviews_waits
         self._has_sim_cool_down = not (settings.cooling_days and settings.swap_allowance_minor)
         self._has_pin_cool_down = not (settings.cooling_days and settings.reset_allowance_minor)

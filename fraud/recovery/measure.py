@@ -1,7 +1,5 @@
 """Measures losses after recovery over several populations, and what the defences cost honest customers.
 
-The cost is measured in a month with false reports and without thieves.
-
 Every tactic is played against the defences. Each kind of fraud is then reported with the tactic that takes most over
 all the populations, so thieves learn what works, but cannot foresee one victim's reaction.
 """
@@ -25,22 +23,28 @@ from fraud.recovery.month import KEPT, MONTH_NS, RETURNED, TrialMonth, VictimCas
 from fraud.recovery.thieves import EXITS, OVERDRAFT, SAVINGS, ThievesMonth
 from fraud.simulate.check import ASSUMED
 from fraud.simulate.incident import Actor, Result, Script
-from fraud.simulate.incident_plans import plan_incidents
-from fraud.simulate.population import AMOUNT, KIND, PAYEE, PAYER, RAILS, TIME, Typology, create_population
-from fraud.simulate.replay import joined
-from fraud.trial import INCIDENTS_PER_CUSTOMER, SPARE_DAYS, Figures, Stage
+from fraud.simulate.population import AMOUNT, KIND, PAYEE, PAYER, RAILS, TIME, Typology
+from fraud.trial import Figures, Stage
 from node.ledger import features as f
 from node.ledger.columns import AccountKind
 
-# Measures what the defences cost honest customers, in a month with false reports and without thieves.
-#
-# The thieves have their own runs, because the trial has so many that most new accounts would be mules.
-
 INTERRUPTIONS = ("challenges", "warnings", "id_checks", "delays", "refusals", "false_holds", "lock_outs")
 _PERIOD_NS = MONTH_NS // 2
+SEEDS = {"tuning": (101, 102, 103, 104, 105), "reporting": tuple(range(9_011, 9_021))}
+CUSTOMERS = 10_000  # in each of those populations
+BASELINE = Path(__file__).with_name("baseline.json")  # release 0.3.0 on the reporting seeds
+LARGE_LOSS_MINOR = 10_000_00
+BEHAVIOUR = Behaviour()
+
+Totals = dict[str, Counter[str]]  # by kind of fraud
 
 
 class HonestMonth(TrialMonth):
+    """Measures what the defences cost honest customers, in a month with false reports and without thieves.
+
+    The thieves have their own runs, because the trial has so many that most new accounts would be mules.
+    """
+
     defences: Defences
 
     def __init__(self, stage: Stage, seed: int, behaviour: Behaviour, defences: Defences) -> None:
@@ -56,7 +60,7 @@ class HonestMonth(TrialMonth):
 
     def measure(self) -> dict[str, float]:
         """Run the month. Counts are for 1,000 customers who pay in 15 days, averaged over the month's halves."""
-        history = joined(list(self.parts()))
+        history = self.history()
         rows = history.payers <= self.population.customers
         payers = len(np.unique(2 * history.payers[rows] + (history.times_ns[rows] - self.from_ns) // _PERIOD_NS))
         paid_minor, money = int(history.amounts_minor[rows].sum()), self._money_minor
@@ -156,15 +160,6 @@ class HonestMonth(TrialMonth):
             yield 0
 
 
-SEEDS = {"tuning": (101, 102, 103, 104, 105), "reporting": tuple(range(9_011, 9_021))}
-CUSTOMERS = 10_000  # in each of those populations
-BASELINE = Path(__file__).with_name("baseline.json")  # release 0.3.0 on the reporting seeds
-LARGE_LOSS_MINOR = 10_000_00
-BEHAVIOUR = Behaviour()
-
-Totals = dict[str, Counter[str]]  # by kind of fraud
-
-
 def released(model: Model | None) -> Defend:
     return lambda stage: Defences(stage.proofs, model, None, ASSUMED, stage.from_ns)
 
@@ -182,10 +177,8 @@ class RecoveryTrial:
 
     def __init__(self, customers: int, seed: int, behaviour: Behaviour = BEHAVIOUR) -> None:
         self.seed, self.behaviour = seed, behaviour
-        population = create_population(customers, 2 * MONTH_DAYS, seed)
-        self.stage = Stage(population, MONTH_DAYS, MONTH_DAYS)
-        count = int(customers * INCIDENTS_PER_CUSTOMER)
-        plans, more = (plan_incidents(population, count, MONTH_DAYS + 1, SPARE_DAYS) for _ in range(2))
+        self.stage = Stage.established(customers, seed)
+        plans, more = self.stage.plan(), self.stage.plan()
         self.plans = [(name, plan) for plan in plans if (name := plan.strategy.name.lower()) in CRIMES]
         self.plans += [("sim_swap", plan) for plan in more if plan.strategy is Typology.TAKE_OVER]
 

@@ -21,6 +21,7 @@ from node.ledger.usage import SIM_SHIFT, TIER
 from node.protection import NO_OBSTACLES, Obstacles
 
 MONTH_NS = 30 * DAY_NS
+RETURNED, KEPT = "returned", "kept"
 
 
 class TrialMonth(SimulationRun):
@@ -30,6 +31,7 @@ class TrialMonth(SimulationRun):
         super().__init__(stage.population, stage.events, [], defences, stage.columns)
         self.behaviour, self.defences, self.from_ns = behaviour, defences, stage.from_ns
         self.cases = 0
+        self.reported: set[Recipient] = set()  # by the thieves' victims
         self._rng = np.random.default_rng([seed, 1])
         self.savings_minor = self._amounts(behaviour.saver_share, behaviour.savings_to_usual)
         self.overdrafts_minor = self._amounts(behaviour.borrower_share, behaviour.overdraft_to_usual)
@@ -114,13 +116,6 @@ class TrialMonth(SimulationRun):
         return defences.meet(self.columns, payment, row, actor, luck, must_prove=obstacles.challenges)
 
 
-# Follows one victim's money, and simulates the report and the recovery.
-#
-# Only stolen money is recovered. A mule who knows the rules keeps no money of their own within reach.
-
-RETURNED, KEPT = "returned", "kept"
-
-
 @dataclass(slots=True, eq=False)
 class Loot:
     """What is left of one payment of stolen money."""
@@ -134,9 +129,14 @@ class Loot:
 
 
 class VictimCase:
-    def __init__(self, month: TrialMonth, crime: Crime, seed: int, reported: set[Recipient]) -> None:
+    """Follows one victim's money, and simulates the report and the recovery.
+
+    Only stolen money is recovered. A mule who knows the rules keeps no money of their own within reach.
+    """
+
+    def __init__(self, month: TrialMonth, crime: Crime, seed: int) -> None:
         """Draw all of the victim's chances now, so that they are the same under any defences."""
-        self._month, self._crime, self._reported = month, crime, reported
+        self._month, self._crime = month, crime
         self.loot: list[Loot] = []
         self.ends_minor = Counter[str]()  # by exit, RETURNED or KEPT
         self.recipients: dict[Recipient, int] = {}  # with the time of the last payment
@@ -218,7 +218,7 @@ class VictimCase:
         knows_pin = has_line or month.columns.item(victim, f.PIN_SET) < self._began_ns
         reach = defences.report(Complaint(victim, month.now_ns, paid_ns, recipients, by_menu, has_line, knows_pin))
         self.is_over |= reach.secures
-        self._reported.update(recipients)
+        month.reported.update(recipients)
         for loot in self.loot:
             if not loot.step:
                 if reach.secures and self._report_luck < month.behaviour.cancels_share:

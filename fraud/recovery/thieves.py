@@ -7,8 +7,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from fraud.recovery.behaviour import AGENTS, CRIMES, TAKEOVER, Behaviour, Tactic
-from fraud.recovery.defences import Defences, Recipient
+from fraud.recovery.behaviour import AGENTS, CRIMES, TAKEOVER, Tactic
 from fraud.recovery.month import Loot, TrialMonth, VictimCase
 from fraud.simulate import incident as base
 from fraud.simulate import ledger
@@ -16,7 +15,6 @@ from fraud.simulate import population as p
 from fraud.simulate.check import ASSUMED, swapped_ns
 from fraud.simulate.incident import Actor, Incident, Result, Script
 from fraud.simulate.incident_plans import FRAUD_KINDS, IncidentPlan
-from fraud.trial import Stage
 from node.ledger import features as f
 from node.ledger import fraud_stops
 from node.protection import NO_OBSTACLES, Obstacles
@@ -44,10 +42,6 @@ class Way(NamedTuple):
 class ThievesMonth(TrialMonth):
     """A month in which all thieves use one tactic. Honest payments only supply the history, and are not checked."""
 
-    def __init__(self, stage: Stage, seed: int, behaviour: Behaviour, defences: Defences | None) -> None:
-        super().__init__(stage, seed, behaviour, defences)
-        self.reported: set[Recipient] = set()
-
     def play(self, plans: Sequence[tuple[str, IncidentPlan]], tactic: Tactic) -> list[VictimCase]:
         thieves = [Thief(self, name, plan, tactic) for name, plan in plans]
         self.finished()
@@ -57,7 +51,7 @@ class ThievesMonth(TrialMonth):
     def foresee(self, payer: int, way: Way, amount_minor: int) -> Obstacles:
         if not self.defences:
             return NO_OBSTACLES
-        payment = np.array([self.now_ns, payer, way.payee, way.kind, p.EXACT, amount_minor, 0, 0, way.destination, 0])
+        payment = self._event(payer, way.payee, way.kind, amount_minor, destination=way.destination)
         payment[p.IS_KNOWN] = way.kind in p.RAILS and ledger.is_known(self.columns[payer], payment)
         return self.defences.obstacles(self.columns, payment, None)
 
@@ -77,7 +71,7 @@ class ThievesMonth(TrialMonth):
         lent_minor = min(lent_minor, self.credit_minor(payer, way)) if actor is Actor.THIEF else 0
         self.columns[payer, f.C_POSTED] += lent_minor
         label = p.Typology.MULE if actor is Actor.MULE else thief.strategy
-        event = np.array([self.now_ns, payer, way.payee, way.kind, p.EXACT, amount_minor, label, 0, way.destination, 0])
+        event = self._event(payer, way.payee, way.kind, amount_minor, label, destination=way.destination)
         outcome = Result.IMPOSSIBLE, NO_OBSTACLES
         if amount_minor <= self.balance_minor(payer) and self._prepare(event):
             outcome = self._attempt(actor, thief.luck, thief.id_luck)
@@ -99,7 +93,7 @@ class Thief(Incident):
         rng, behaviour = np.random.default_rng(plan.seed), month.behaviour
         super().__init__(month, rng, 0, plan.strategy, plan.victim, plan.mule, rng.random(), plan.rail)
         self._crime, self._tactic, self.id_luck = CRIMES[name], tactic, rng.random()
-        self.trail = VictimCase(month, self._crime, plan.seed, month.reported)
+        self.trail = VictimCase(month, self._crime, plan.seed)
         self._has_outside = rng.random() < behaviour.outside_share or plan.rail in (p.BANK, p.WALLET)
         self._shows_face = rng.random() < behaviour.shows_face_share and self._crime.takes_line
         self._spares: list[int] = []
@@ -224,11 +218,9 @@ class Thief(Incident):
         for accepts in tests:
             best = ways[0], 0
             for way in ways:
-                most_minor = min(
-                    wanted_minor,
-                    free_minor + (month.credit_minor(payer, way) if actor is Actor.THIEF else 0),
-                    base.AIRTIME_MAX_MINOR if way.kind == p.AIRTIME else base.PAYMENT_MAX_MINOR,
-                )
+                credit_minor = month.credit_minor(payer, way) if actor is Actor.THIEF else 0
+                limit_minor = base.AIRTIME_MAX_MINOR if way.kind == p.AIRTIME else base.PAYMENT_MAX_MINOR
+                most_minor = min(wanted_minor, free_minor + credit_minor, limit_minor)
                 if most_minor < base.WORTH_IT_MINOR:
                     continue
                 unit = ledger.ROUND_UNITS_MINOR[most_minor % len(ledger.ROUND_UNITS_MINOR)]

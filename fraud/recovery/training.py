@@ -1,6 +1,9 @@
 """Builds the protection model, which learns from the simulated payments of thieves who adapt to the rules.
 
 It is calibrated and evaluated on the same days as the standard model, so the two cards can be compared.
+
+The trial has regularities that real life lacks, and the model must not learn them. Here each thief has a pace and a
+size of payment of their own, and honest customers withdraw savings before a payment as often as thieves do.
 """
 
 from __future__ import annotations
@@ -16,8 +19,8 @@ import numpy as np
 from fraud import shipped
 from fraud.card import Card
 from fraud.evaluate import Floats
-from fraud.fitting import Budget, Fitted, fit, log_odds
-from fraud.friction import MONTH_DAYS, feature
+from fraud.fitting import Budget, Echo, Fitted, fit, log_odds
+from fraud.friction import feature
 from fraud.recovery.behaviour import CRIMES, SCAM, TACTICS, Behaviour
 from fraud.recovery.defences import Controls
 from fraud.recovery.measure import HonestMonth
@@ -27,22 +30,17 @@ from fraud.simulate import ledger
 from fraud.simulate import population as p
 from fraud.simulate.check import Row
 from fraud.simulate.incident import Actor, Result
-from fraud.simulate.incident_plans import IncidentPlan, plan_incidents
+from fraud.simulate.incident_plans import IncidentPlan
 from fraud.simulate.population import CUSTOMERS_MIN, Typology
 from fraud.simulate.replay import SimulatedHistory, joined, simulate
 from fraud.stakes import Stakes
-from fraud.train import Echo, train
-from fraud.trial import INCIDENTS_PER_CUSTOMER, SPARE_DAYS, Stage
+from fraud.train import train
+from fraud.trial import Stage
 from node.ledger.columns import AccountKind
 from node.ledger.features import FEATURE_NAMES
 from node.ledger.fraud_costs import Costs
 from node.protection import NO_OBSTACLES, Obstacles
 from node.protection_settings import Protection
-
-# Simulates the payments from which the protection model learns.
-#
-# The trial has regularities that real life lacks, and the model must not learn them. Here each thief has a pace and a
-# size of payment of their own, and honest customers withdraw savings before a payment as often as thieves do.
 
 TRIAL_PACE_MINUTES, PACES_MINUTES = 4, (1, 2, 4, 8, 15, 60)
 MIX = (
@@ -57,6 +55,16 @@ _RULES = Protection(
     wait_h=0, id_check_from_minor=0, cooling_days=3, cooling_growth=3, swap_allowance_minor=3_000_00,
     reset_allowance_minor=100_000_00,
 )  # fmt: skip
+BUDGET = replace(shipped.BUDGET, settings=((6, 0.15, 20.0, 0.3),))
+POPULATIONS, SEED_STEP = 28, 1_994  # With the default seed they begin at 2001, apart from the trial's.
+STAKES = Stakes(harm_minor=500_00, inside_share=0.3)
+# Tuned on the trial's tuning seeds. With equal leaks, a challenge replaces a hold wherever a challenge is useful.
+# The amounts are the defaults, because only those are scaled to each currency in a thresholds document.
+COSTS = Costs(hold_leaks_share=0.03, challenge_leaks_share=0.03, challenge_from=0.002, alert_from=0.13)
+FRAUD_SHARE = 1 / 930
+_HONEST_ROWS, _FRAUD_ROWS = 9_000, 1_800  # sampled from each simulated month
+_FRAUD_WEIGHT = 0.3
+_WEIGHTS = {Typology.MULE: 0.25} | {Typology[name.upper()]: 3.0 for name, one in CRIMES.items() if one.group == SCAM}
 
 
 class Onlooker(Controls):
@@ -87,7 +95,7 @@ class RecordedMonth(ThievesMonth):
             name = "sim_swap" if plan.strategy is p.Typology.TAKE_OVER and case % 2 else plan.strategy.name.lower()
             if name in CRIMES:
                 VariedThief(self, name, plan, MIX[self._rng.integers(len(MIX))]).case = case
-        return joined(list(self.parts(with_known=False)))
+        return self.history(with_known=False)
 
     def send(self, thief: Thief, actor: Actor, payer: int, way: Way, amount_minor: int) -> tuple[Result, Obstacles]:
         first, outcome = self._made, super().send(thief, actor, payer, way, amount_minor)
@@ -97,14 +105,11 @@ class RecordedMonth(ThievesMonth):
 
 def one_population(customers: int, seed: int) -> tuple[SimulatedHistory, SimulatedHistory, list[SimulatedHistory]]:
     """Return a month of honest payments, the frauds of the plain scripts, and those of adaptive thieves."""
-    stage = Stage(p.create_population(customers, 2 * MONTH_DAYS, seed), MONTH_DAYS, MONTH_DAYS)
-    count = int(customers * INCIDENTS_PER_CUSTOMER)
-    plain, *others = (
-        plan_incidents(stage.population, count, MONTH_DAYS + 1, SPARE_DAYS) for _ in range(1 + THIEVES_MONTHS)
-    )
-    honest = joined(list(HonestMonth(stage, seed, _BEHAVIOUR, Onlooker(stage)).parts(with_known=False)))
+    stage = Stage.established(customers, seed)
+    plain, *others = (stage.plan() for _ in range(1 + THIEVES_MONTHS))
+    honest = HonestMonth(stage, seed, _BEHAVIOUR, Onlooker(stage)).history(with_known=False)
     to_own_bank = stage.events[(stage.events[:, p.KIND] == p.BANK) & (stage.events[:, p.DESTINATION] == p.OWN)]
-    scripted = joined(list(stage.replay(plain).parts(with_known=False)))
+    scripted = stage.replay(plain).history(with_known=False)
     return (
         replace(honest, weights=np.where(np.isin(honest.times_ns, to_own_bank[:, p.TIME]), OWN_BANK_WEIGHT, 1)),
         weighted(scripted.only(scripted.typology > 0)),
@@ -134,30 +139,18 @@ def add_savings_withdrawals(history: SimulatedHistory, rng: np.random.Generator)
     history.features[chosen] = rows
 
 
-BUDGET = replace(shipped.BUDGET, settings=((6, 0.15, 20.0, 0.3),))
-POPULATIONS, SEED_STEP = 28, 1_994  # With the default seed they begin at 2001, apart from the trial's.
-STAKES = Stakes(harm_minor=500_00, inside_share=0.3)
-# Tuned on the trial's tuning seeds. With equal leaks, a challenge replaces a hold wherever a challenge is useful.
-# The amounts are the defaults, because only those are scaled to each currency in a thresholds document.
-COSTS = Costs(hold_leaks_share=0.03, challenge_leaks_share=0.03, challenge_from=0.002, alert_from=0.13)
-FRAUD_SHARE = 1 / 930
-_HONEST_ROWS, _FRAUD_ROWS = 9_000, 1_800  # sampled from each simulated month
-_FRAUD_WEIGHT, _SCRIPTED_WEIGHT = 0.3, 1.0
-_WEIGHTS = {Typology.MULE: 0.25} | {Typology[name.upper()]: 3.0 for name, one in CRIMES.items() if one.group == SCAM}
-
-
 def make(customers: int, days: int, seed: int, output: Path, echo: Echo) -> Card:
     """Train the model on populations of a quarter of `customers` each, write it to `output`, and return its card."""
     size, first = max(CUSTOMERS_MIN, customers // 4), seed + SEED_STEP
     rng, seeds, few = np.random.default_rng(seed), range(first, first + POPULATIONS), POPULATIONS // 4
     early = list(_months(size, seeds[:few], rng, echo))
     pilot = _fit(early, None, replace(BUDGET, trees_max=BUDGET.trees_max // 2), rng, echo)
-    launch = shipped.weighted(simulate(size, 20, first - 1, is_new=True))
+    launch = weighted(simulate(size, 20, first - 1, is_new=True))
     months = chain(early, _months(size, seeds[few:], rng, echo), (launch.only(launch.fraud == one) for one in (0, 1)))
     fitted = _fit(months, pilot, BUDGET, rng, echo)
     source = {"source": "fraud/simulate", "customers": customers, "days": days, "seed": seed}
     return train(
-        shipped.weighted(shipped.two_populations(customers, days, seed)),
+        weighted(shipped.two_populations(customers, days, seed)),
         source | {"adaptive": {"customers": size, "first_seed": first, "populations": POPULATIONS}}, seed, output,
         BUDGET, echo, fraud_share=FRAUD_SHARE, stakes=STAKES, fitted=fitted, costs=COSTS,
     )  # fmt: skip
@@ -168,7 +161,6 @@ def _months(customers: int, seeds: range, rng: np.random.Generator, echo: Echo) 
     for seed in seeds:
         echo(f"simulating population {seed}")
         honest, scripted, adaptive = one_population(customers, seed)
-        scripted = replace(scripted, weights=scripted.row_weights * _SCRIPTED_WEIGHT)
         for history in (honest, scripted, *(replace(one, weights=_worth(one)) for one in adaptive)):
             add_savings_withdrawals(history, rng)
             yield history

@@ -1,7 +1,5 @@
 """Applies a node's fraud check inside the simulation, and models how people answer its challenges.
 
-It also determines whether a payer can be given a challenge that only the owner can answer.
-
 The model, the costs and the ledger's record of earlier stops use the product's own code. The steps run in the same
 order as in node/service/payments/stages/risk.py.
 """
@@ -15,30 +13,10 @@ import numpy as np
 import numpy.typing as npt
 
 from fraud.model import Model
+from fraud.simulate import population as p
 from fraud.simulate.incident import Actor, Result
 from fraud.simulate.ledger import PreFilter
-from fraud.simulate.population import (
-    AIRTIME,
-    AMOUNT,
-    BILL,
-    COOL_DOWN_FROM_MINOR,
-    COOL_DOWN_NS,
-    DAY_NS,
-    DESTINATION,
-    HOUR_NS,
-    IS_KNOWN,
-    KIND,
-    OWN,
-    PAYEE,
-    PAYER,
-    RAILS,
-    SECOND_NS,
-    SEND,
-    TILL,
-    TIME,
-    Ints,
-    Population,
-)
+from fraud.simulate.population import DAY_NS, HOUR_NS, SECOND_NS, Ints, Population
 from fraud.simulate.replay import SimulatedHistory
 from node.ledger import features as f
 from node.ledger import fraud_stops, relations
@@ -49,13 +27,13 @@ from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision, TransferCode
 from node.ledger.usage import SIM_SHIFT, TIER
 
-# Determines whether a simulated payer can be given a challenge that only the owner can answer.
-#
-# The usual challenge asks for digits of the ID number. After a recent PIN reset, the thief may know the ID. The
-# challenge then needs a long-known payee whose number no screen shows.
-
 FRESH_NS = 7 * DAY_NS  # how long a PIN reset or a payee counts as recent
 SHOWN_PAYEES = 3
+SPARES_H, SPARES_ANYBODY_H = 24, 1
+_ALLOW, _CHALLENGE, _HOLD = FraudDecision.ALLOW, FraudDecision.CHALLENGE, FraudDecision.HOLD
+ROUNDING = 0.99  # the pre-filter sums in another order, so it needs a safety margin
+
+Row = npt.NDArray[np.float32]
 
 
 class Proof(Enum):
@@ -64,34 +42,33 @@ class Proof(Enum):
 
 
 class Proofs:
+    """Determines whether a simulated payer can be given a challenge that only the owner can answer.
+
+    The usual challenge asks for digits of the ID number. After a recent PIN reset, the thief may know the ID. The
+    challenge then needs a long-known payee whose number no screen shows.
+    """
+
     def __init__(self, population: Population, events: Ints) -> None:
         """Index the planned payments between customers. A few of them will fail for lack of money, which is ignored."""
-        self._to_people = events[
-            (events[:, KIND] == SEND) & (events[:, [PAYER, PAYEE]] <= population.customers).all(axis=1)
+        sent = events[
+            (events[:, p.KIND] == p.SEND) & (events[:, [p.PAYER, p.PAYEE]] <= population.customers).all(axis=1)
         ]
-        self._to_people = self._to_people[self._to_people[:, PAYER].argsort(kind="stable")]
-        self._payers = self._to_people[:, PAYER].copy()
+        self._to_people = sent[sent[:, p.PAYER].argsort(kind="stable")]
+        self._payers = self._to_people[:, p.PAYER].copy()
 
     def of(self, payer: Ints, payment: Ints) -> Proof:
-        now_ns = payment[TIME]
+        now_ns = payment[p.TIME]
         if payer[f.PIN_SET] <= max(payer[f.CREATED] + f.FIRST_PIN_NS, now_ns - FRESH_NS):
             return Proof.SECRET
-        paid = self._to_people[slice(*self._payers.searchsorted([payment[PAYER], payment[PAYER] + 1]))]
-        old, until_now = paid[paid[:, TIME] <= now_ns - FRESH_NS], paid[paid[:, TIME] < now_ns]
-        shown = {payment[PAYEE], *until_now[len(old) :, PAYEE], *_last_payees(old), *_last_payees(until_now)}
+        paid = self._to_people[slice(*self._payers.searchsorted([payment[p.PAYER], payment[p.PAYER] + 1]))]
+        old, until_now = paid[paid[:, p.TIME] <= now_ns - FRESH_NS], paid[paid[:, p.TIME] < now_ns]
+        shown = {payment[p.PAYEE], *until_now[len(old) :, p.PAYEE], *_last_payees(old), *_last_payees(until_now)}
         least_minor = relations.usual_minor(payer, relations.OUT_WORD) // 2
-        return Proof.SPENT_ID if shown.issuperset(old[old[:, AMOUNT] >= least_minor, PAYEE]) else Proof.SECRET
+        return Proof.SPENT_ID if shown.issuperset(old[old[:, p.AMOUNT] >= least_minor, p.PAYEE]) else Proof.SECRET
 
 
 def _last_payees(payments: Ints) -> list[int]:
-    return list(dict.fromkeys(payments[::-1, PAYEE].tolist()))[:SHOWN_PAYEES]
-
-
-SPARES_H, SPARES_ANYBODY_H = 24, 1
-_ALLOW, _CHALLENGE, _HOLD = FraudDecision.ALLOW, FraudDecision.CHALLENGE, FraudDecision.HOLD
-ROUNDING = 0.99  # the pre-filter sums in another order, so it needs a safety margin
-
-Row = npt.NDArray[np.float32]
+    return list(dict.fromkeys(payments[::-1, p.PAYEE].tolist()))[:SHOWN_PAYEES]
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,7 +118,7 @@ class FraudCheck:
     def meet(
         self, columns: Ints, payment: Ints, row: Row, actor: Actor, luck: float, *, must_prove: bool = False
     ) -> Result:
-        payer, now_ns = columns[payment[PAYER]], int(payment[TIME])
+        payer, now_ns = columns[payment[p.PAYER]], int(payment[p.TIME])
         if payer[f.KIND] == AccountKind.AGENT:
             return Result.PAID
         proof = self._proofs.of(payer, payment)
@@ -150,7 +127,7 @@ class FraudCheck:
             decision = _CHALLENGE
         if decision is _ALLOW:
             return Result.PAID
-        key = now_ns + int(payment[PAYER])
+        key = now_ns + int(payment[p.PAYER])
         owner_luck, analyst_luck = np.random.default_rng(key).random(2)
         fraud_stops.note_stop(payer, decision is _CHALLENGE, now_ns)
         if decision is _CHALLENGE:
@@ -164,7 +141,7 @@ class FraudCheck:
             if not is_wrong:
                 return Result.PAID
         self._held.append(key)
-        cannot_wait = payment[KIND] in (TILL, *RAILS) or columns[payment[PAYEE], f.KIND] == AccountKind.AGENT
+        cannot_wait = payment[p.KIND] in (p.TILL, *p.RAILS) or columns[payment[p.PAYEE], f.KIND] == AccountKind.AGENT
         if cannot_wait or decision is FraudDecision.REFUSE:
             return Result.STOPPED
         self.reviews += 1
@@ -178,7 +155,7 @@ class FraudCheck:
         if self._model:
             scored = self._model.score(row[None, :], self._costs)
             decision, asks = FraudDecision(scored.decisions[0]), bool(scored.challenges[0])
-        if columns[payment[PAYER], f.KIND] != AccountKind.CUSTOMER:
+        if columns[payment[p.PAYER], f.KIND] != AccountKind.CUSTOMER:
             return decision
         return as_a_node(columns, payment, decision, proof, would_ask=asks, has_cool_down=self._has_pin_cool_down)
 
@@ -190,20 +167,20 @@ def as_a_node(
 
     A test compares this function with the node.
     """
-    payer, now_ns = columns[payment[PAYER]], int(payment[TIME])
-    if payment[IS_KNOWN] and (would_ask or payment[KIND] != AIRTIME):
+    payer, now_ns = columns[payment[p.PAYER]], int(payment[p.TIME])
+    if payment[p.IS_KNOWN] and (would_ask or payment[p.KIND] != p.AIRTIME):
         decision = _ALLOW
     elif would_ask and (decision is _ALLOW or proof is Proof.SECRET):
-        largest_minor = relations.largest_minor(relations.find(payer, payment[PAYEE]))
-        is_familiar = 2 * largest_minor >= payment[AMOUNT] and columns[payment[PAYEE], f.KIND] != AccountKind.AGENT
-        is_familiar &= payment[KIND] not in (BILL, *RAILS)
+        largest_minor = relations.largest_minor(relations.find(payer, payment[p.PAYEE]))
+        is_familiar = 2 * largest_minor >= payment[p.AMOUNT] and columns[payment[p.PAYEE], f.KIND] != AccountKind.AGENT
+        is_familiar &= payment[p.KIND] not in (p.BILL, *p.RAILS)
         spares_h = SPARES_H if is_familiar else SPARES_ANYBODY_H if decision is _ALLOW else 0
         decision = _ALLOW if _is_proven(payer, now_ns, spares_h) else _CHALLENGE
     if decision not in (_ALLOW, _CHALLENGE):
         return decision
     standing, is_cooling = fraud_stops.standing(payer, now_ns), has_cool_down and cools_down(columns, payment)
     is_open = standing == ChallengeState.OPEN or (standing == ChallengeState.OVERDUE and proof is Proof.SECRET)
-    is_harmless = payment[KIND] == AIRTIME and payment[DESTINATION] == OWN
+    is_harmless = payment[p.KIND] == p.AIRTIME and payment[p.DESTINATION] == p.OWN
     if standing == ChallengeState.FAILED and not is_harmless:
         return _HOLD
     if (is_open and not is_harmless) or (is_cooling and not _is_proven(payer, now_ns, SPARES_H)):
@@ -217,16 +194,15 @@ def swapped_ns(payer: Ints) -> int:
 
 def _is_proven(payer: Ints, now_ns: int, within_h: int) -> bool:
     since_ns = max(now_ns - within_h * HOUR_NS + SECOND_NS, payer[f.PIN_SET], swapped_ns(payer))
-    return bool(
-        fraud_stops.standing(payer, now_ns) == ChallengeState.PROVEN and fraud_stops.changed_ns(payer) > since_ns
-    )
+    is_proven = fraud_stops.standing(payer, now_ns) == ChallengeState.PROVEN
+    return bool(is_proven and fraud_stops.changed_ns(payer) > since_ns)
 
 
 def cools_down(columns: Ints, payment: Ints) -> bool:
-    payer, now_ns = columns[payment[PAYER]], int(payment[TIME])
-    was_reset = payer[f.PIN_SET] > max(payer[f.CREATED] + f.FIRST_PIN_NS, now_ns - COOL_DOWN_NS)
-    if not was_reset or payment[AMOUNT] < COOL_DOWN_FROM_MINOR:
+    payer, now_ns = columns[payment[p.PAYER]], int(payment[p.TIME])
+    was_reset = payer[f.PIN_SET] > max(payer[f.CREATED] + f.FIRST_PIN_NS, now_ns - p.COOL_DOWN_NS)
+    if not was_reset or payment[p.AMOUNT] < p.COOL_DOWN_FROM_MINOR:
         return False
-    known_h = relations.age_h(relations.find(payer, payment[PAYEE]), now_ns) - (now_ns - payer[f.PIN_SET]) // HOUR_NS
-    is_to_person = payment[KIND] == SEND and columns[payment[PAYEE], f.KIND] != AccountKind.AGENT
+    known_h = relations.age_h(relations.find(payer, payment[p.PAYEE]), now_ns) - (now_ns - payer[f.PIN_SET]) // HOUR_NS
+    is_to_person = payment[p.KIND] == p.SEND and columns[payment[p.PAYEE], f.KIND] != AccountKind.AGENT
     return not (is_to_person and known_h >= relations.YOUNG_H)

@@ -5,7 +5,7 @@ The file records its feature schema, and a file with another schema is refused.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from itertools import chain
 from pathlib import Path
 
 import numpy as np
@@ -43,16 +43,11 @@ def write_simulated(path: Path, customers: int, days: int, seed: int, on_progres
     first = next(parts)
     rows = 0
     with pq.ParquetWriter(partial, SCHEMA, compression="zstd") as writer:
-        for history in _with(first, parts):
+        for history in chain([first], parts):
             writer.write_table(_table(history))
             rows += len(history.typology)
     partial.replace(path)
     return rows
-
-
-def _with(first: SimulatedHistory, rest: Iterator[SimulatedHistory]) -> Iterator[SimulatedHistory]:
-    yield first
-    yield from rest
 
 
 def _table(history: SimulatedHistory) -> pa.Table:

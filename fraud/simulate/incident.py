@@ -15,22 +15,8 @@ from typing import Protocol
 
 import numpy as np
 
-from fraud.simulate.population import (
-    AIRTIME,
-    BANK,
-    CURRENCY,
-    DAY_NS,
-    HOUR_NS,
-    HOUR_SHARE,
-    MINUTE_NS,
-    OWN,
-    SECOND_NS,
-    SEND,
-    WALLET,
-    Population,
-    Typology,
-    rounded,
-)
+from fraud.simulate import population as p
+from fraud.simulate.population import DAY_NS, HOUR_NS, MINUTE_NS, SECOND_NS, Population, Typology, rounded
 
 Script = Iterator[int]
 RETRIES_MAX = 3  # per account and incident
@@ -108,19 +94,19 @@ class Incident:
     @property
     def destination(self) -> int:
         """The thief's phone, meter or account behind a partner. It changes with the mule, and no customer pays it."""
-        return OWN if self.is_to_own_phone else self.scene.population.customers + self.mule
+        return p.OWN if self.is_to_own_phone else self.scene.population.customers + self.mule
 
     def route(self) -> tuple[int, int]:
         """Return the payee and the payment kind by which the victim's money leaves. The payee 0 means the mule."""
-        return (self.scene.population.partner(self.rail), self.rail) if self.rail else (0, SEND)
+        return (self.scene.population.partner(self.rail), self.rail) if self.rail else (0, p.SEND)
 
     def minutes(self, median: float) -> int:
         return int(self.rng.lognormal(np.log(median), 0.7) * MINUTE_NS) + SECOND_NS
 
     def days(self, count: int) -> int:
         """Return the nanoseconds until a typical payment hour `count` days from now."""
-        now_ns, hour = self.scene.now_ns, self.rng.choice(24, p=HOUR_SHARE) + self.rng.random()
-        return CURRENCY.clock.midnight_ns(now_ns) + count * DAY_NS + int(hour * HOUR_NS) - now_ns
+        now_ns, hour = self.scene.now_ns, self.rng.choice(24, p=p.HOUR_SHARE) + self.rng.random()
+        return p.CURRENCY.clock.midnight_ns(now_ns) + count * DAY_NS + int(hour * HOUR_NS) - now_ns
 
     def of_balance(self, least: float, most: float) -> int:
         return int(self.scene.balance_minor(self.victim) * self.rng.uniform(least, most))
@@ -139,13 +125,13 @@ class Incident:
 
     def take(self, amount_minor: int, actor: Actor = Actor.THIEF, agent: int = 0) -> Script:
         """Take money by the incident's route, or as cash at `agent`. Only money that a mule holds can be recovered."""
-        payee, kind = (agent, SEND) if agent else self.route()
+        payee, kind = (agent, p.SEND) if agent else self.route()
         yield from self._move(actor, self.victim, payee, kind, amount_minor)
 
     def _move(self, actor: Actor, payer: int, payee: int, kind: int, total_minor: int) -> Generator[int, None, int]:
         """Pay `total_minor`, in smaller pieces after each stop, and return the amount that was paid."""
         left_minor = piece_minor = total_minor
-        most_minor = AIRTIME_MAX_MINOR if kind == AIRTIME else PAYMENT_MAX_MINOR
+        most_minor = AIRTIME_MAX_MINOR if kind == p.AIRTIME else PAYMENT_MAX_MINOR
         for _ in range(PIECES_MAX):
             wanted_minor = min(left_minor, piece_minor, most_minor, self.scene.balance_minor(payer) - FEE_MAX_MINOR)
             if self._has_given_up(payer) or wanted_minor < max(WORTH_IT_MINOR, total_minor // 50):
@@ -198,17 +184,17 @@ class Incident:
         left_minor = loot_minor
         if mule > population.customers or rng.random() < 0.25:
             collector = recruit(population, rng, self.scene.now_ns)
-            passed_minor = yield from self._move(Actor.MULE, mule, collector, SEND, loot_minor)
+            passed_minor = yield from self._move(Actor.MULE, mule, collector, p.SEND, loot_minor)
             left_minor -= passed_minor
             if passed_minor:
                 self.scene.start(self._cash(collector, passed_minor), self.scene.now_ns + self.minutes(15))
         elif rng.random() < MULE_RAILS_SHARE:
-            rail = int(rng.choice([BANK, WALLET]))
+            rail = int(rng.choice([p.BANK, p.WALLET]))
             left_minor -= yield from self._move(Actor.MULE, mule, population.partner(rail), rail, loot_minor)
         else:
             for pieces in range(int(rng.choice([1, 1, 1, 2, 3])), 0, -1):
                 agent = int(rng.choice(population.home[mule] if rng.random() < 0.5 else population.agents))
-                left_minor -= yield from self._move(Actor.MULE, mule, agent, SEND, left_minor // pieces)
+                left_minor -= yield from self._move(Actor.MULE, mule, agent, p.SEND, left_minor // pieces)
                 yield self.minutes(15)
         if self._has_given_up(mule):  # money with a mule who has not given up counts as lost
             self.stuck_minor += min(left_minor, self.scene.balance_minor(mule))

@@ -12,21 +12,8 @@ from dataclasses import dataclass, field
 import numpy as np
 
 from fraud.simulate import honest
-from fraud.simulate.population import (
-    BANK,
-    DAY_NS,
-    EXACT,
-    FUNDING,
-    HOUR_NS,
-    PAYEE,
-    PAYER,
-    SEND,
-    SHARE,
-    START_NS,
-    TIME,
-    Population,
-    rounded,
-)
+from fraud.simulate import population as p
+from fraud.simulate.population import DAY_NS, HOUR_NS, START_NS, Population, rounded
 
 PAYMENT_MAX_MINOR = 250_000_00
 _TRADERS, _COLLECTORS, _SLEEPERS, _SECOND_LINES = 0.02, 0.005, 0.04, 0.05  # as shares of the customers
@@ -71,7 +58,7 @@ class Plot:
             scheme.began_ns = population.moment(1, min(_LAST_DAYS_FREE, population.days // 2))
             plans[scheme.pattern](scheme)
         rows = population.merged()
-        population.chunks = [rows[rows[:, TIME] >= self._wake_ns[rows[:, [PAYER, PAYEE]]].max(axis=1)]]
+        population.chunks = [rows[rows[:, p.TIME] >= self._wake_ns[rows[:, [p.PAYER, p.PAYEE]]].max(axis=1)]]
 
     def _take(self, count: int, pool: list[int] | None = None) -> list[int]:
         pool = self._unused if pool is None else pool
@@ -95,20 +82,20 @@ class Plot:
         return at_ns + int(self._rng.lognormal(np.log(median_hours), 0.8) * HOUR_NS) + 10**10
 
     def _deposit(self, at_ns: int, agent: int, who: int, amount_minor: int) -> None:
-        self._population.add(at_ns - 1, self._population.issuer, agent, FUNDING, amount_minor)
-        self._population.add(at_ns, agent, who, SEND, amount_minor)
+        self._population.add(at_ns - 1, self._population.issuer, agent, p.FUNDING, amount_minor)
+        self._population.add(at_ns, agent, who, p.SEND, amount_minor)
 
     def _receive(self, at_ns: int, sender: int, who: int, amount_minor: int) -> None:
-        self._population.add(at_ns - 1, self._population.issuer, sender, FUNDING, amount_minor + 200_00)
-        self._population.add(at_ns, sender, who, SEND, amount_minor)
+        self._population.add(at_ns - 1, self._population.issuer, sender, p.FUNDING, amount_minor + 200_00)
+        self._population.add(at_ns, sender, who, p.SEND, amount_minor)
 
     def _take_out(self, at_ns: int, who: int, amount_minor: int) -> None:
         """Move money out of a wallet, as cash or to a bank, in one to three payments."""
         population, rng = self._population, self._rng
         parts = max(int(rng.integers(1, 4)), -(-amount_minor // PAYMENT_MAX_MINOR))
-        payee, kind = (population.agent(), SEND) if rng.random() < 0.6 else (population.partner(BANK), BANK)
+        payee, kind = (population.agent(), p.SEND) if rng.random() < 0.6 else (population.partner(p.BANK), p.BANK)
         for _ in range(parts):
-            population.add(at_ns := self._after(at_ns, 0.2), who, payee, kind, amount_minor // parts, EXACT)
+            population.add(at_ns := self._after(at_ns, 0.2), who, payee, kind, amount_minor // parts)
 
     def _collect_savings(self, treasurer: int) -> None:
         """Simulate an honest savings group, whose treasurer collects each week or month and pays one member."""
@@ -119,7 +106,9 @@ class Plot:
             at_ns = START_NS + day * DAY_NS
             for member in members:
                 self._receive(self._after(at_ns, 8), member, treasurer, amount_minor)
-            population.add(self._after(at_ns + DAY_NS, 12), treasurer, int(rng.choice(members)), SEND, 950_000, SHARE)
+            population.add(
+                self._after(at_ns + DAY_NS, 12), treasurer, int(rng.choice(members)), p.SEND, 950_000, p.SHARE
+            )
 
     # --- the schemes --------------------------------------------------------------------------------------------------
 
@@ -156,7 +145,7 @@ class Plot:
             at_ns, who = scheme.began_ns + int(rng.uniform(0, days) * DAY_NS), int(rng.choice(scheme.subjects))
             self._receive(at_ns, population.customer(), who, self._amount(usual_minor, 0.5))
             if rng.random() < 0.15:
-                population.add(self._after(at_ns, 6), who, population.agent(), SEND, rng.uniform(0.5, 1) * 1e6, SHARE)
+                population.send_share(self._after(at_ns, 6), who, population.agent(), 0.5, 1)
 
     def _wake(self, scheme: Scheme) -> None:
         """Use a bought account that has been idle, for a few large payments."""
@@ -182,9 +171,9 @@ class Plot:
                 amount_minor, paid_ns = max(self._amount(usual_minor, 0.2), 101_00), self._after(at_ns, 0.3)
                 self._deposit(paid_ns, scheme.subjects[0], who, amount_minor)
                 back_ns, back_minor = self._after(paid_ns, stay_hours), int(amount_minor * rng.uniform(0.85, 0.97))
-                population.add(back_ns, who, members[0] if is_pooled else scheme.subjects[-1], SEND, back_minor)
+                population.add(back_ns, who, members[0] if is_pooled else scheme.subjects[-1], p.SEND, back_minor)
                 pooled_minor, last_ns = pooled_minor + back_minor, max(last_ns, back_ns)
             if is_pooled:
                 amount_minor = min(pooled_minor, PAYMENT_MAX_MINOR)
-                population.add(self._after(last_ns, 0.2), members[0], scheme.subjects[-1], SEND, amount_minor)
+                population.add(self._after(last_ns, 0.2), members[0], scheme.subjects[-1], p.SEND, amount_minor)
             at_ns = self._after(at_ns, gap_hours)

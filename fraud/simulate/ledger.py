@@ -13,35 +13,8 @@ import numpy as np
 import numpy.typing as npt
 
 from fraud.compiled import njit
-from fraud.simulate.population import (
-    AIRTIME,
-    AMOUNT,
-    BANK,
-    BILL,
-    COOL_DOWN_FROM_MINOR,
-    COOL_DOWN_NS,
-    CURRENCY,
-    DESTINATION,
-    EXACT,
-    FUNDING,
-    IS_KNOWN,
-    MODE,
-    OF_LAST_IN,
-    OWN,
-    PAYEE,
-    PAYER,
-    PIN_RESET,
-    RAILS,
-    SEND,
-    SHARE,
-    TILL,
-    TIME,
-    UTILITY,
-    WALLET,
-    Ints,
-    Population,
-)
-from fraud.simulate.population import KIND as EVENT_KIND
+from fraud.simulate import population as p
+from fraud.simulate.population import Ints, Population
 from node.ledger import features as f
 from node.ledger import fraud_stops, relations
 from node.ledger.columns import COLUMN_COUNT, AccountFlag, AccountKind
@@ -51,8 +24,8 @@ BALANCE_MAX_MINOR = 50_000_000  # for a customer account
 ROUND_UNITS_MINOR = (100, 100, 1_000, 1_000, 5_000, 5_000, 10_000, 10_000, 10_000)
 TARIFF = Path(__file__).parents[2] / "node" / "payments" / "tariffs" / "kenya-2023-07-29.toml"
 _TABLES = {
-    SEND: "send_money", TILL: "pay_till", BILL: "pay_bill", AIRTIME: "buy_airtime", UTILITY: "pay_bill",
-    WALLET: "send_money", BANK: "send_money",
+    p.SEND: "send_money", p.TILL: "pay_till", p.BILL: "pay_bill", p.AIRTIME: "buy_airtime", p.UTILITY: "pay_bill",
+    p.WALLET: "send_money", p.BANK: "send_money",
 }  # fmt: skip
 # After the ledger's own columns, a row lists the account's last payments to partners, newest first. They stand in for
 # the history that a node reads. Each has a time, a destination and an amount.
@@ -89,7 +62,7 @@ class PreFilter(NamedTuple):
 
 def accounts_of(population: Population) -> Ints:
     columns = np.zeros((len(population.joined_ns), ROW_WIDTH), dtype=np.int64)
-    columns[:, f.LEDGER] = CURRENCY.number
+    columns[:, f.LEDGER] = p.CURRENCY.number
     columns[:, CREATED] = population.joined_ns
     columns[1 : population.customers + 1, KIND] = CUSTOMER
     columns[1 : population.customers + 1, PIN_SET] = population.joined_ns[1 : population.customers + 1]
@@ -144,13 +117,13 @@ def prepare(columns: Any, bands: Any, event: Any, payment: Any, row: Any) -> boo
     """
     now_ns, payer, payee, kind, mode, amount, _, _, _, _ = event
     available = columns[payer, C_POSTED] - columns[payer, D_POSTED]
-    if mode == SHARE:
+    if mode == p.SHARE:
         amount = available * amount // 1_000_000
         amount = min(amount, available - max(0, _charge(columns, bands, payer, payee, kind, amount)))
-    elif mode == OF_LAST_IN:
+    elif mode == p.OF_LAST_IN:
         amount = columns[payer, f.LAST_IN_AMOUNT] * amount // 1_000_000
     # Honest customers round these amounts too, so that round amounts do not identify thieves.
-    unit = ROUND_UNITS_MINOR[amount // 7 % len(ROUND_UNITS_MINOR)] if mode != EXACT and amount > 10_000 else 100
+    unit = ROUND_UNITS_MINOR[amount // 7 % len(ROUND_UNITS_MINOR)] if mode != p.EXACT and amount > 10_000 else 100
     amount = amount // unit * unit
     fee = _charge(columns, bands, payer, payee, kind, amount)
     if fee < 0 or amount < 100 or amount + fee > available or payer == payee:
@@ -160,28 +133,28 @@ def prepare(columns: Any, bands: Any, event: Any, payment: Any, row: Any) -> boo
         return False
     for field in range(len(event)):
         payment[field] = event[field]
-    payment[AMOUNT] = amount
+    payment[p.AMOUNT] = amount
     if len(row):
-        payment[IS_KNOWN] = kind in RAILS and is_known(columns[payer], payment)
+        payment[p.IS_KNOWN] = kind in p.RAILS and is_known(columns[payer], payment)
         f.extract_one(columns[payer], columns[payee], payer, payee, amount, kind, now_ns, row)
     return True
 
 
 @njit
 def _destination(payment: Any) -> int:
-    return payment[PAYEE] << 32 | payment[DESTINATION]
+    return payment[p.PAYEE] << 32 | payment[p.DESTINATION]
 
 
 @njit
 def is_known(payer: Any, payment: Any) -> bool:
     """Return whether the destination is known for this amount, as in node/service/payments/payer_history.py."""
-    is_own_phone = payment[EVENT_KIND] == AIRTIME and payment[DESTINATION] == OWN
+    is_own_phone = payment[p.KIND] == p.AIRTIME and payment[p.DESTINATION] == p.OWN
     largest_minor = relations.usual_minor(payer, relations.OUT_WORD) if is_own_phone else 0
-    recent_minor = payment[AMOUNT]
+    recent_minor = payment[p.AMOUNT]
     for at in range(COLUMN_COUNT, _TRAIL_END, TRAIL_FIELDS):
         if payer[at + 1] != _destination(payment):
             continue
-        if payer[at] > payment[TIME] - _YOUNG_NS:
+        if payer[at] > payment[p.TIME] - _YOUNG_NS:
             recent_minor += payer[at + 2]
         else:
             largest_minor = max(largest_minor, payer[at + 2])
@@ -192,29 +165,31 @@ def is_known(payer: Any, payment: Any) -> bool:
 def _extend_trail(payer: Any, payment: Any) -> None:
     for at in range(_TRAIL_END - 1, COLUMN_COUNT + TRAIL_FIELDS - 1, -1):
         payer[at] = payer[at - TRAIL_FIELDS]
-    payer[COLUMN_COUNT] = payment[TIME]
+    payer[COLUMN_COUNT] = payment[p.TIME]
     payer[COLUMN_COUNT + 1] = _destination(payment)
-    payer[COLUMN_COUNT + 2] = payment[AMOUNT]
+    payer[COLUMN_COUNT + 2] = payment[p.AMOUNT]
 
 
 @njit
 def post(columns: Any, bands: Any, payment: Any) -> None:
     now_ns, payer, payee, kind, _, amount, _, _, _, _ = payment
-    fee = 0 if kind == FUNDING else _charge(columns, bands, payer, payee, kind, amount)
+    fee = 0 if kind == p.FUNDING else _charge(columns, bands, payer, payee, kind, amount)
     columns[payer, D_POSTED] += amount + fee
     columns[payee, C_POSTED] += amount
-    code = AIRTIME_CODE if kind == AIRTIME else PRINCIPAL
+    code = AIRTIME_CODE if kind == p.AIRTIME else PRINCIPAL
     f.update(columns, payer, payee, amount, ISSUE if columns[payer, KIND] == ISSUANCE else code, now_ns)
-    if kind in RAILS:
+    if kind in p.RAILS:
         _extend_trail(columns[payer], payment)
 
 
 @njit
-def _sum_of_leaves(depths: Any, features: Any, borders: Any, leaf_offsets: Any, leaves: Any, row: Any) -> float:
+def _sum_of_leaves(pre_filter: Any, row: Any) -> float:
     """Sum the trees' leaves for a single row; fraud/trees.py would score eight.
 
     Unsigned indexes avoid a wraparound check.
     """
+    depths, features, borders = pre_filter.depths, pre_filter.split_features, pre_filter.borders
+    leaf_offsets, leaves = pre_filter.leaf_offsets, pre_filter.leaves
     total = 0.0
     for tree in range(np.uint64(len(depths))):
         leaf = leaf_offsets[tree]
@@ -226,27 +201,16 @@ def _sum_of_leaves(depths: Any, features: Any, borders: Any, leaf_offsets: Any, 
 
 @njit
 def needs_a_decision(pre_filter: Any, columns: Any, payment: Any, row: Any) -> bool:
-    payer, now_ns = payment[PAYER], payment[TIME]
+    payer, now_ns = payment[p.PAYER], payment[p.TIME]
     if now_ns < pre_filter.from_ns or columns[payer, KIND] == AGENT:
         return False
     if fraud_stops.stops(columns[payer], now_ns) or fraud_stops.standing(columns[payer], now_ns) >= OPEN:
         return True
-    if now_ns < columns[payer, PIN_SET] + COOL_DOWN_NS and payment[AMOUNT] >= COOL_DOWN_FROM_MINOR:
+    if now_ns < columns[payer, PIN_SET] + p.COOL_DOWN_NS and payment[p.AMOUNT] >= p.COOL_DOWN_FROM_MINOR:
         return True
-    odds = np.exp(
-        pre_filter.bias
-        + _sum_of_leaves(
-            pre_filter.depths,
-            pre_filter.split_features,
-            pre_filter.borders,
-            pre_filter.leaf_offsets,
-            pre_filter.leaves,
-            row,
-        )
-    )
-    return bool(
-        odds >= pre_filter.odds_min and odds * (payment[AMOUNT] + pre_filter.harm_minor) >= pre_filter.stake_min_minor
-    )
+    odds = np.exp(pre_filter.bias + _sum_of_leaves(pre_filter, row))
+    stake_minor = payment[p.AMOUNT] + pre_filter.harm_minor
+    return bool(odds >= pre_filter.odds_min and odds * stake_minor >= pre_filter.stake_min_minor)
 
 
 @njit
@@ -254,22 +218,22 @@ def fast_forward(columns: Any, bands: Any, events: Any) -> None:
     """Apply honest events without a fraud check and without a history. They cannot spend reserved money."""
     payment, no_row = np.empty(events.shape[1], np.int64), np.empty(0, np.float32)
     for event in events:
-        payer = columns[event[PAYER]]
-        if event[MODE] == PIN_RESET:
-            payer[PIN_SET] = event[TIME]
-        elif event[EVENT_KIND] == FUNDING:
+        payer = columns[event[p.PAYER]]
+        if event[p.MODE] == p.PIN_RESET:
+            payer[PIN_SET] = event[p.TIME]
+        elif event[p.KIND] == p.FUNDING:
             post(columns, bands, event)
         elif (
             prepare(columns, bands, event, payment, no_row)
-            and payment[AMOUNT] <= payer[C_POSTED] - payer[D_POSTED] - payer[f.D_PENDING]
+            and payment[p.AMOUNT] <= payer[C_POSTED] - payer[D_POSTED] - payer[f.D_PENDING]
         ):
             post(columns, bands, payment)
 
 
 @njit
 def _is_watched(columns: Any, payment: Any) -> bool:
-    from_minor = columns[payment[PAYER], WATCH]
-    return bool((from_minor != 0 and payment[AMOUNT] >= from_minor) or columns[payment[PAYEE], WATCH] == BOTH_WAYS)
+    from_minor = columns[payment[p.PAYER], WATCH]
+    return bool((from_minor != 0 and payment[p.AMOUNT] >= from_minor) or columns[payment[p.PAYEE], WATCH] == BOTH_WAYS)
 
 
 @njit
@@ -282,15 +246,14 @@ def advance(columns: Any, bands: Any, events: Any, pre_filter: Any, payments: An
     made = 0
     for i in range(len(events)):
         event = events[i]
-        if event[MODE] == PIN_RESET:
-            columns[event[PAYER], PIN_SET] = event[TIME]
-        elif event[EVENT_KIND] == FUNDING:
+        if event[p.MODE] == p.PIN_RESET:
+            columns[event[p.PAYER], PIN_SET] = event[p.TIME]
+        elif event[p.KIND] == p.FUNDING:
             post(columns, bands, event)
         elif prepare(columns, bands, event, payments[made], rows[made]):
-            if _is_watched(columns, payments[made]) or needs_a_decision(
-                pre_filter, columns, payments[made], rows[made]
-            ):
+            payment = payments[made]
+            if _is_watched(columns, payment) or needs_a_decision(pre_filter, columns, payment, rows[made]):
                 return i + 1, made + 1, True
-            post(columns, bands, payments[made])
+            post(columns, bands, payment)
             made += 1
     return len(events), made, False

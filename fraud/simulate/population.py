@@ -30,9 +30,8 @@ HOUR_SHARE = np.array(
      10.2, 8.5, 6.5]
 )  # fmt: skip
 HOUR_SHARE = HOUR_SHARE / HOUR_SHARE.sum()
-SEND, TILL, BILL, AIRTIME = (
-    int(kind) for kind in (PaymentKind.SEND_MONEY, PaymentKind.PAY_TILL, PaymentKind.PAY_BILL, PaymentKind.BUY_AIRTIME)
-)
+SEND, TILL = int(PaymentKind.SEND_MONEY), int(PaymentKind.PAY_TILL)
+BILL, AIRTIME = int(PaymentKind.PAY_BILL), int(PaymentKind.BUY_AIRTIME)
 UTILITY, WALLET, BANK = f.OUTSIDE_KINDS
 RAILS = (AIRTIME, UTILITY, WALLET, BANK)  # the kinds of payment that leave through a partner
 FUNDING = 0  # an unscored credit, such as an agent's float or a salary
@@ -96,6 +95,11 @@ class Population:
     def end_ns(self) -> int:
         return START_NS + self.days * DAY_NS
 
+    @property
+    def everybody(self) -> Ints:
+        """The account numbers of all customers."""
+        return np.arange(1, self.customers + 1)
+
     def partner(self, rail: int) -> int:
         """Return the account that is paid for every destination on one of the RAILS."""
         return self.airtime if rail == AIRTIME else self.issuer + RAILS.index(rail)
@@ -113,6 +117,10 @@ class Population:
     ) -> None:
         if payer != payee:
             self.single.append((int(at_ns), int(payer), int(payee), kind, mode, int(amount), 0, 0, destination, 0))
+
+    def send_share(self, at_ns: float, payer: int, payee: int, least: float, most: float, mode: int = SHARE) -> None:
+        """Add a transfer of a random share of the payer's balance or, with OF_LAST_IN, of the last receipt."""
+        self.add(at_ns, payer, payee, SEND, self.rng.uniform(least, most) * 1_000_000, mode)
 
     def merged(self) -> Ints:
         """Return all events that are planned so far as one array, which may be changed in place."""
@@ -141,6 +149,19 @@ class Population:
 
     def customer(self) -> int:
         return int(self.rng.integers(1, self.customers + 1))
+
+    def strangers(self, count: int) -> Ints:
+        return self.rng.integers(1, self.customers + 1, count)
+
+    def amount(self, who: Ints | int, least: float, most: float) -> Any:
+        """Draw a rounded amount for one customer or for each of several, as a multiple of the usual amount."""
+        return rounded(self.rng, self.typical[who] * self.rng.uniform(least, most, np.shape(who)))
+
+    def everyday_amounts(self, who: Ints, log_mean: float = 0) -> Any:
+        return rounded(self.rng, self.typical[who] * self.rng.lognormal(log_mean, 0.8, len(who)))
+
+    def delays_ns(self, median: float, spread: float, count: int, unit_ns: int = SECOND_NS) -> Ints:
+        return (self.rng.lognormal(np.log(median), spread, count) * unit_ns).astype(np.int64)
 
     def agent(self) -> int:
         return int(self.rng.choice(self.agents))

@@ -15,25 +15,11 @@ from typing import Any, Protocol
 import numpy as np
 import numpy.typing as npt
 
-from fraud.simulate import honest, incident_plans, ledger
+from fraud.simulate import honest, ledger
+from fraud.simulate import population as p
 from fraud.simulate.incident import Actor, Incident, Result, Script
-from fraud.simulate.population import (
-    AMOUNT,
-    CASE,
-    EXACT,
-    FIELDS,
-    FUNDING,
-    IS_KNOWN,
-    KIND,
-    LABEL,
-    PAYEE,
-    PAYER,
-    TIME,
-    Ints,
-    Population,
-    Typology,
-    create_population,
-)
+from fraud.simulate.incident_plans import IncidentPlan, plan_incidents, usual_incidents
+from fraud.simulate.population import Ints, Population, Typology, create_population
 from node.ledger import features as f
 
 PART_PAYMENTS = 200_000
@@ -96,9 +82,8 @@ def simulate_in_parts(
     population = create_population(customers, days, seed, is_new=is_new)
     honest.add_honest_events(population)
     events = population.events()
-    replay = SimulationRun(
-        population, events, incident_plans.plan_incidents(population, incident_plans.usual_incidents(population))
-    )
+    plans = plan_incidents(population, usual_incidents(population))
+    replay = SimulationRun(population, events, plans)
     for part in replay.parts(with_known=False):
         on_progress(replay.events_done, len(events))
         yield part
@@ -111,23 +96,23 @@ class SimulationRun:
         self,
         population: Population,
         events: Ints,
-        plots: Sequence[incident_plans.IncidentPlan],
+        plans: Sequence[IncidentPlan],
         check: Check | None = None,
         columns: Ints | None = None,
     ) -> None:
         """Prepare a run. `columns`, if given, are the account rows at the end of an earlier run."""
         self.population, self.now_ns, self.events_done = population, 0, 0
         self.burnt_mules: set[int] = set()
-        self._events, self._times_ns = events, events[:, TIME].copy()
+        self._events, self._times_ns = events, events[:, p.TIME].copy()
         self._check, self._pre_filter = check, check.pre_filter if check else ledger.PreFilter()
         self.columns = ledger.accounts_of(population) if columns is None else columns.copy()
         self._bands = ledger.tariff_bands()
-        self._payments = np.empty((PART_PAYMENTS + _STEP_PAYMENTS_MAX, FIELDS), np.int64)
+        self._payments = np.empty((PART_PAYMENTS + _STEP_PAYMENTS_MAX, p.FIELDS), np.int64)
         self._rows = np.empty((len(self._payments), f.FEATURE_COUNT), np.float32)
         self._made = 0
         self._waiting: list[tuple[int, int, Script]] = []
         self._turns = itertools.count()
-        self.incidents = [plot.begin(self, case) for case, plot in enumerate(plots, 1)]
+        self.incidents = [plan.begin(self, case) for case, plan in enumerate(plans, 1)]
 
     def parts(self, *, with_known: bool = True) -> Iterator[SimulatedHistory]:
         """Run the simulation and yield its history in parts.
@@ -144,6 +129,9 @@ class SimulationRun:
             if self._made >= PART_PAYMENTS:
                 yield self._part(with_known)
         yield self._part(with_known)
+
+    def history(self, *, with_known: bool = True) -> SimulatedHistory:
+        return joined(list(self.parts(with_known=with_known)))
 
     def finished(self) -> SimulationRun:
         for _ in self.parts():
@@ -174,18 +162,18 @@ class SimulationRun:
         return result
 
     def _part(self, with_known: bool) -> SimulatedHistory:
-        count, self._made = int(self._payments[: self._made, TIME].searchsorted(self.population.end_ns)), 0
-        kept = np.flatnonzero(with_known | (self._payments[:count, IS_KNOWN] == 0))
+        count, self._made = int(self._payments[: self._made, p.TIME].searchsorted(self.population.end_ns)), 0
+        kept = np.flatnonzero(with_known | (self._payments[:count, p.IS_KNOWN] == 0))
         made = self._payments[kept]
         return SimulatedHistory(
             features=self._rows[kept],
-            typology=made[:, LABEL].astype(np.int8),
-            times_ns=made[:, TIME].copy(),
-            amounts_minor=made[:, AMOUNT].copy(),
-            payers=made[:, PAYER].copy(),
-            payees=made[:, PAYEE].copy(),
-            kinds=made[:, KIND].astype(np.int8),
-            cases=made[:, CASE].astype(np.int32),
+            typology=made[:, p.LABEL].astype(np.int8),
+            times_ns=made[:, p.TIME].copy(),
+            amounts_minor=made[:, p.AMOUNT].copy(),
+            payers=made[:, p.PAYER].copy(),
+            payees=made[:, p.PAYEE].copy(),
+            kinds=made[:, p.KIND].astype(np.int8),
+            cases=made[:, p.CASE].astype(np.int32),
         )
 
     def start(self, script: Script, at_ns: int) -> None:
@@ -196,24 +184,22 @@ class SimulationRun:
 
     def pay(self, incident: Incident, actor: Actor, payer: int, payee: int, kind: int, amount_minor: int) -> Result:
         label = Typology.MULE if actor is Actor.MULE else incident.strategy
-        event = np.array(
-            [self.now_ns, payer, payee, kind, EXACT, amount_minor, label, incident.case, incident.destination, 0],
-            np.int64,
-        )
+        event = self._event(payer, payee, kind, amount_minor, label, incident.case, incident.destination)
         return self._settle(actor, incident.luck) if self._prepare(event) else Result.IMPOSSIBLE
 
+    def _event(
+        self, payer: int, payee: int, kind: int, amount_minor: int, label: int = 0, case: int = 0, destination: int = 0
+    ) -> Ints:
+        return np.array([self.now_ns, payer, payee, kind, p.EXACT, amount_minor, label, case, destination, 0], np.int64)
+
     def _prepare(self, event: Ints) -> bool:
-        is_possible = ledger.prepare(
-            self.columns, self._bands, event, self._payments[self._made], self._rows[self._made]
-        )
+        payment, row = self._payments[self._made], self._rows[self._made]
+        is_possible = ledger.prepare(self.columns, self._bands, event, payment, row)
         self._made += is_possible
         return is_possible
 
     def fund(self, account: int, amount_minor: int) -> None:
-        event = np.array(
-            [self.now_ns, self.population.issuer, account, FUNDING, EXACT, amount_minor, 0, 0, 0, 0], np.int64
-        )
-        ledger.post(self.columns, self._bands, event)
+        ledger.post(self.columns, self._bands, self._event(self.population.issuer, account, p.FUNDING, amount_minor))
 
     def reset_pin(self, account: int) -> None:
         self.columns[account, f.PIN_SET] = self.now_ns

@@ -13,6 +13,10 @@ from fraud.simulate.look_alikes import TRIAL_AMOUNTS_MINOR
 from fraud.simulate.population import COOL_DOWN_FROM_MINOR, COOL_DOWN_NS, DAY_NS, SEND, START_NS, TILL, rounded
 
 _PATIENCE_MINUTES = (15, 180, 1_440, 1_440, 2_880)  # how long a mule waits before withdrawing
+# amounts just above the boundaries of commission bands
+BAND_FLOORS = (10_100, 50_100, 100_100, 150_100, 250_100, 350_100, 500_100)
+CLAIMS_MINOR = (100_000, 150_000, 200_000, 250_000, 300_000, 500_000, 863_000)
+GREEDY_AGENTS_ONE_IN = 12
 
 
 def at_once(theft: Incident) -> Script:
@@ -30,9 +34,8 @@ def at_once(theft: Incident) -> Script:
 def prime(theft: Incident, actor: Actor = Actor.THIEF) -> None:
     """Make the mule a known payee of the victim, usually with a tiny payment and sometimes with an ordinary one."""
     rng = theft.rng
-    amount_minor = (
-        int(rng.choice(TRIAL_AMOUNTS_MINOR)) if rng.random() < 0.8 else theft.of_usual(0.3, 1) // 1_000 * 1_000
-    )
+    is_tiny = rng.random() < 0.8
+    amount_minor = int(rng.choice(TRIAL_AMOUNTS_MINOR)) if is_tiny else theft.of_usual(0.3, 1) // 1_000 * 1_000
     payee, kind = theft.route()
     if theft.scene.pay(theft, actor, theft.victim, payee or theft.clean_mule(), kind, amount_minor) is Result.PAID:
         theft.note_taken(amount_minor)
@@ -119,15 +122,6 @@ def airtime_drain(theft: Incident) -> Script:
             theft.change_mule()
 
 
-# Defines the fraud scripts that need no stolen PIN: scams that persuade a victim to pay, and fraud by or against
-# agents.
-
-# amounts just above the boundaries of commission bands
-BAND_FLOORS = (10_100, 50_100, 100_100, 150_100, 250_100, 350_100, 500_100)
-CLAIMS_MINOR = (100_000, 150_000, 200_000, 250_000, 300_000, 500_000, 863_000)
-GREEDY_AGENTS_ONE_IN = 12
-
-
 def social(swindle: Incident) -> Script:
     """Persuade the victim to send one to three times their usual amount. Some victims pay again the same day."""
     for _ in range(1 + int(swindle.rng.random() < 0.3)):
@@ -173,10 +167,8 @@ def fake_till(swindle: Incident) -> Script:
     whole_days = (scene.now_ns - START_NS) // DAY_NS  # so that one scammer's victims mostly pay the same till
     tills = population.merchants[population.joined_ns[population.merchants] < START_NS + whole_days * DAY_NS]
     youngest = tills[population.joined_ns[tills].argsort(kind="stable")][-max(1, len(tills) // 8) :]
-    till, amount_minor = (
-        int(youngest[swindle.mule % len(youngest)]),
-        int(rounded(swindle.rng, swindle.of_usual(0.8, 4))),
-    )
+    till = int(youngest[swindle.mule % len(youngest)])
+    amount_minor = int(rounded(swindle.rng, swindle.of_usual(0.8, 4)))
     yield swindle.minutes(1)
     if scene.pay(swindle, Actor.DECEIVED, swindle.victim, till, TILL, amount_minor) is Result.PAID:
         swindle.note_taken(amount_minor, till)
