@@ -65,12 +65,11 @@ def trace_scores(request: fraud_pb2.ScoreRequest, decisions: bytes, model_versio
     `started_at` is a `time.perf_counter` value. A node sends no IDs if its own tracing is off.
     """
     started_ns = time.time_ns() - int((time.perf_counter() - started_at) * 1e9)
-    model = f"{model_version:08x}"
+    shared: dict[str, str | int] = {"model": f"{model_version:08x}", "batch_rows": len(decisions)}
     for payment_id, parent, decision in zip(request.payment_ids, request.parent_span_ids, decisions, strict=False):
         if len(payment_id) == _ID_BYTES:
             step = TRACER.begin(payment_id, parent, started_ns=started_ns)
-            attributes = {"decision": _DECISION_NAMES[decision], "model": model, "batch_rows": len(decisions)}
-            TRACER.end("score", step, attributes)
+            TRACER.end("score", step, {"decision": _DECISION_NAMES[decision], **shared})
 
 
 class BadRequestError(Exception):

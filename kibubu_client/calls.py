@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import cache
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
+from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import Message
 
 from kibubu_client.batching import Answer, Ask, Batcher, DueBatcher
@@ -50,7 +51,7 @@ class Calls:
         self, request: Message, response_type: type[Response], deadline_s: float | None = None, **options: Any
     ) -> Response:
         """Call the RPC with these messages on the leader. `options` are those of `LeaderCaller.call`."""
-        stub, method = _rpc_of(type(request), response_type)
+        stub, method = _rpc_of(request.DESCRIPTOR, response_type.DESCRIPTOR)
         left_s = self._deadline_s if deadline_s is None else deadline_s
         response: Response = await self._leader.call(stub, method, request, left_s, **options)
         return response
@@ -67,7 +68,7 @@ class Rpc(Generic[Request, Response]):
 
     def __set_name__(self, owner: type[Calls], name: str) -> None:
         request_type, response_type = self._request_type, self._response_type
-        stub, method = _rpc_of(request_type, response_type)
+        stub, method = _rpc_of(request_type.DESCRIPTOR, response_type.DESCRIPTOR)
 
         async def call(self: Calls, request: Request) -> object:
             return await self._leader.call(stub, method, request, self._deadline_s)
@@ -82,12 +83,12 @@ class Rpc(Generic[Request, Response]):
 
 
 @cache
-def _rpc_of(request_type: type[Message], response_type: type[Message]) -> tuple[type[Any], str]:
+def _rpc_of(request: Descriptor, response: Descriptor) -> tuple[type[Any], str]:
     """Return the stub and the name of the RPC with these messages, from the services in the request's file."""
-    file = request_type.DESCRIPTOR.file
+    file = request.file
     for service in file.services_by_name.values():
         for method in service.methods:
-            if (method.input_type, method.output_type) == (request_type.DESCRIPTOR, response_type.DESCRIPTOR):
+            if (method.input_type, method.output_type) == (request, response):
                 stubs = importlib.import_module(file.name.removesuffix(".proto").replace("/", ".") + "_pb2_grpc")
                 return getattr(stubs, f"{service.name}Stub"), method.name
-    raise TypeError(f"no RPC takes a {request_type.__name__} and returns a {response_type.__name__}")
+    raise TypeError(f"no RPC takes a {request.name} and returns a {response.name}")
