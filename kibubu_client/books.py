@@ -11,7 +11,7 @@ from kibubu.config.v1 import config_pb2
 from kibubu.ledger.v1 import ledger_pb2
 
 from kibubu_client.batching import Batcher
-from kibubu_client.calls import Calls, Rpc
+from kibubu_client.calls import Calls, rpc
 from kibubu_client.channels import TlsFiles
 from kibubu_client.errors import InvalidRequestError
 from kibubu_client.records import BATCH_TRANSFERS_MAX, TRANSFER, Records, chain_is_open, replies_from_bytes
@@ -20,17 +20,17 @@ TRANSFER_CALLS_IN_FLIGHT_MAX = 2
 
 
 class LedgerCalls(Calls):
-    create_accounts = Rpc(ledger_pb2.CreateAccountsRequest, ledger_pb2.CreateAccountsResponse)
-    update_accounts = Rpc(ledger_pb2.UpdateAccountsRequest, ledger_pb2.UpdateAccountsResponse)
-    lookup_accounts = Rpc(ledger_pb2.LookupAccountsRequest, ledger_pb2.LookupAccountsResponse)
-    statement = Rpc(ledger_pb2.GetStatementRequest, ledger_pb2.GetStatementResponse)
-    customer_statement = Rpc(ledger_pb2.GetCustomerStatementRequest, ledger_pb2.GetCustomerStatementResponse)
-    balance_at = Rpc(ledger_pb2.GetBalanceAtRequest, ledger_pb2.GetBalanceAtResponse)
-    trial_balance = Rpc(ledger_pb2.GetTrialBalanceRequest, ledger_pb2.GetTrialBalanceResponse)
-    put_document = Rpc(config_pb2.PutDocumentRequest, config_pb2.PutDocumentResponse)
-    preview_document = Rpc(config_pb2.PreviewDocumentRequest, config_pb2.PreviewDocumentResponse)
-    get_document = Rpc(config_pb2.GetDocumentRequest, config_pb2.GetDocumentResponse)
-    list_documents = Rpc(config_pb2.ListDocumentsRequest, config_pb2.ListDocumentsResponse)
+    create_accounts = rpc(ledger_pb2.CreateAccountsRequest, ledger_pb2.CreateAccountsResponse)
+    update_accounts = rpc(ledger_pb2.UpdateAccountsRequest, ledger_pb2.UpdateAccountsResponse)
+    lookup_accounts = rpc(ledger_pb2.LookupAccountsRequest, ledger_pb2.LookupAccountsResponse)
+    statement = rpc(ledger_pb2.GetStatementRequest, ledger_pb2.GetStatementResponse)
+    customer_statement = rpc(ledger_pb2.GetCustomerStatementRequest, ledger_pb2.GetCustomerStatementResponse)
+    balance_at = rpc(ledger_pb2.GetBalanceAtRequest, ledger_pb2.GetBalanceAtResponse)
+    trial_balance = rpc(ledger_pb2.GetTrialBalanceRequest, ledger_pb2.GetTrialBalanceResponse)
+    put_document = rpc(config_pb2.PutDocumentRequest, config_pb2.PutDocumentResponse)
+    preview_document = rpc(config_pb2.PreviewDocumentRequest, config_pb2.PreviewDocumentResponse)
+    get_document = rpc(config_pb2.GetDocumentRequest, config_pb2.GetDocumentResponse)
+    list_documents = rpc(config_pb2.ListDocumentsRequest, config_pb2.ListDocumentsResponse)
 
     def __init__(self, addresses: Sequence[str], tls: TlsFiles, *, deadline_s: float = 10.0) -> None:
         super().__init__(addresses, tls, deadline_s=deadline_s)

@@ -14,7 +14,7 @@ from kibubu.business.v1.common_pb2 import Credential
 from kibubu.business.v1.operations_pb2 import Answer, Lookup, Submission
 from kibubu.qr.v1 import qr_pb2
 
-from kibubu_client.calls import Calls, Rpc
+from kibubu_client.calls import Calls, rpc
 from kibubu_client.channels import TlsFiles
 
 SUBMISSIONS_IN_CALL_MAX, LOOKUPS_IN_CALL_MAX = 512, 100
@@ -23,19 +23,19 @@ _WEIGHT_BYTES = 1_024  # a large submission counts as several, so that a call fi
 
 
 class BusinessCalls(Calls):
-    list_operations = Rpc(operations_pb2.ListOperationsRequest, operations_pb2.ListOperationsResponse)
-    business_account = Rpc(accounts_pb2.GetAccountRequest, accounts_pb2.GetAccountResponse)
-    entries = Rpc(accounts_pb2.ListEntriesRequest, accounts_pb2.ListEntriesResponse)
-    entry = Rpc(accounts_pb2.GetEntryRequest, accounts_pb2.GetEntryResponse)
-    consent = Rpc(accounts_pb2.GetConsentRequest, accounts_pb2.GetConsentResponse)
-    business_consents = Rpc(accounts_pb2.ListBusinessConsentsRequest, accounts_pb2.ListBusinessConsentsResponse)
-    cancel_consent = Rpc(accounts_pb2.CancelConsentRequest, accounts_pb2.CancelConsentResponse)
-    consents = Rpc(accounts_pb2.ListConsentsRequest, accounts_pb2.ListConsentsResponse)
-    billers = Rpc(accounts_pb2.ListBillersRequest, accounts_pb2.ListBillersResponse)
-    bills = Rpc(accounts_pb2.ListBillsRequest, accounts_pb2.ListBillsResponse)
-    bill_payments = Rpc(accounts_pb2.ListBillsRequest, accounts_pb2.ListEntriesResponse)
-    payout_batch = Rpc(accounts_pb2.GetPayoutBatchRequest, accounts_pb2.GetPayoutBatchResponse)
-    qr_code = Rpc(qr_pb2.GetQrCodeRequest, qr_pb2.GetQrCodeResponse)
+    list_operations = rpc(operations_pb2.ListOperationsRequest, operations_pb2.ListOperationsResponse)
+    business_account = rpc(accounts_pb2.GetAccountRequest, accounts_pb2.GetAccountResponse)
+    entries = rpc(accounts_pb2.ListEntriesRequest, accounts_pb2.ListEntriesResponse)
+    entry = rpc(accounts_pb2.GetEntryRequest, accounts_pb2.GetEntryResponse)
+    consent = rpc(accounts_pb2.GetConsentRequest, accounts_pb2.GetConsentResponse)
+    business_consents = rpc(accounts_pb2.ListBusinessConsentsRequest, accounts_pb2.ListBusinessConsentsResponse)
+    cancel_consent = rpc(accounts_pb2.CancelConsentRequest, accounts_pb2.CancelConsentResponse)
+    consents = rpc(accounts_pb2.ListConsentsRequest, accounts_pb2.ListConsentsResponse)
+    billers = rpc(accounts_pb2.ListBillersRequest, accounts_pb2.ListBillersResponse)
+    bills = rpc(accounts_pb2.ListBillsRequest, accounts_pb2.ListBillsResponse)
+    bill_payments = rpc(accounts_pb2.ListBillsRequest, accounts_pb2.ListEntriesResponse)
+    payout_batch = rpc(accounts_pb2.GetPayoutBatchRequest, accounts_pb2.GetPayoutBatchResponse)
+    qr_code = rpc(qr_pb2.GetQrCodeRequest, qr_pb2.GetQrCodeResponse)
 
     def __init__(self, addresses: Sequence[str], tls: TlsFiles, *, deadline_s: float = 10.0) -> None:
         super().__init__(addresses, tls, deadline_s=deadline_s)

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.business.v1.common_pb2 import Credential
 
-from kibubu_client.calls import Calls, Rpc
+from kibubu_client.calls import Calls, rpc
 
 COURIER_DEADLINE_S = 10.0
 STATES = {name.removeprefix("DELIVERY_STATE_").lower(): state for name, state in pb.DeliveryState.items() if state}
@@ -16,8 +16,8 @@ STATE_NAMES = {state: name for name, state in STATES.items()}
 
 
 class CallbackCalls(Calls):
-    list_deliveries = Rpc(pb.ListDeliveriesRequest, pb.ListDeliveriesResponse)
-    resend_deliveries = Rpc(pb.ResendDeliveriesRequest, pb.ResendDeliveriesResponse)
+    list_deliveries = rpc(pb.ListDeliveriesRequest, pb.ListDeliveriesResponse)
+    resend_deliveries = rpc(pb.ResendDeliveriesRequest, pb.ResendDeliveriesResponse)
 
     async def get_delivery(self, credential: Credential, number: int) -> pb.GetDeliveryResponse:
         request = pb.GetDeliveryRequest(credential=credential, number=number)

@@ -6,7 +6,7 @@ import asyncio
 import importlib
 from collections.abc import Awaitable, Callable, Sequence
 from functools import cache
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import Message
@@ -17,6 +17,8 @@ from kibubu_client.leader import LeaderCaller
 
 Request = TypeVar("Request", bound=Message)
 Response = TypeVar("Response", bound=Message)
+_Sent = TypeVar("_Sent", contravariant=True)
+_Received = TypeVar("_Received", covariant=True)
 
 
 class Calls:
@@ -57,11 +59,19 @@ class Calls:
         return response
 
 
-class Rpc(Generic[Request, Response]):
-    """Declares a method of `Calls` that only sends its `request` and returns the response.
+class Method(Protocol[_Sent, _Received]):
+    """The type of a declared method. It is a protocol, so that a subclass may override it with an `async def`."""
 
-    When the class is created, an ordinary `async def` takes the declaration's place.
-    """
+    async def __call__(self, request: _Sent) -> _Received: ...
+
+
+def rpc(request_type: type[Request], response_type: type[Response]) -> Method[Request, Response]:
+    """Declare a method of `Calls` that only sends its `request` and returns the response."""
+    return _Declaration(request_type, response_type)
+
+
+class _Declaration(Generic[Request, Response]):
+    """Replaces itself with an ordinary `async def` when its class is created."""
 
     def __init__(self, request_type: type[Request], response_type: type[Response]) -> None:
         self._request_type, self._response_type = request_type, response_type

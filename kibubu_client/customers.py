@@ -14,22 +14,22 @@ from kibubu.fraud_reports.v1 import fraud_reports_pb2 as reports_pb2
 from kibubu.savings.v1 import savings_pb2
 from kibubu.standing_orders.v1 import standing_orders_pb2 as orders_pb2
 
-from kibubu_client.calls import Calls, Rpc
+from kibubu_client.calls import Calls, rpc
 
 
 class CustomerCalls(Calls):
-    register = Rpc(customers_pb2.RegisterRequest, CustomerResponse)
-    check_pin = Rpc(customers_pb2.CheckPinRequest, CustomerResponse)
-    check_id_number = Rpc(customers_pb2.CheckIdNumberRequest, CustomerResponse)
-    set_pin = Rpc(customers_pb2.SetPinRequest, CustomerResponse)
-    cancel_registration_or_reset = Rpc(customers_pb2.CancelRequest, CustomerResponse)
-    record_id = Rpc(customers_pb2.RecordIdRequest, CustomerResponse)
-    registration = Rpc(customers_pb2.GetRegistrationRequest, customers_pb2.GetRegistrationResponse)
-    approve_consent = Rpc(consents_pb2.ApproveConsentRequest, PhoneConsentResponse)
-    manage_savings = Rpc(savings_pb2.ManageSavingsRequest, savings_pb2.ManageSavingsResponse)
-    quote_standing_order = Rpc(orders_pb2.QuoteStandingOrderRequest, orders_pb2.StandingOrderResponse)
-    create_standing_order = Rpc(orders_pb2.CreateStandingOrderRequest, orders_pb2.StandingOrderResponse)
-    standing_orders = Rpc(orders_pb2.ListStandingOrdersRequest, orders_pb2.ListStandingOrdersResponse)
+    register = rpc(customers_pb2.RegisterRequest, CustomerResponse)
+    check_pin = rpc(customers_pb2.CheckPinRequest, CustomerResponse)
+    check_id_number = rpc(customers_pb2.CheckIdNumberRequest, CustomerResponse)
+    set_pin = rpc(customers_pb2.SetPinRequest, CustomerResponse)
+    cancel_registration_or_reset = rpc(customers_pb2.CancelRequest, CustomerResponse)
+    record_id = rpc(customers_pb2.RecordIdRequest, CustomerResponse)
+    registration = rpc(customers_pb2.GetRegistrationRequest, customers_pb2.GetRegistrationResponse)
+    approve_consent = rpc(consents_pb2.ApproveConsentRequest, PhoneConsentResponse)
+    manage_savings = rpc(savings_pb2.ManageSavingsRequest, savings_pb2.ManageSavingsResponse)
+    quote_standing_order = rpc(orders_pb2.QuoteStandingOrderRequest, orders_pb2.StandingOrderResponse)
+    create_standing_order = rpc(orders_pb2.CreateStandingOrderRequest, orders_pb2.StandingOrderResponse)
+    standing_orders = rpc(orders_pb2.ListStandingOrdersRequest, orders_pb2.ListStandingOrdersResponse)
 
     async def standing(self, msisdn: str, currency: str) -> customers_pb2.Standing:
         request = customers_pb2.GetStandingRequest(msisdn=msisdn, currency=currency)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from kibubu.overdraft.v1 import overdraft_pb2 as pb
 from kibubu.payments.v1 import payments_pb2
 
-from kibubu_client.calls import Calls, Rpc
+from kibubu_client.calls import Calls, rpc
 
 LOAN_BOOK_AMOUNTS = ("opening", "borrowed", "fees", "repaid", "written_off", "adjusted", "closing")
 """The amounts of a LoanBookLine, without the suffix `_minor`."""
@@ -19,10 +19,10 @@ def agree_to_borrow(payment: payments_pb2.Payment, quote: payments_pb2.QuotePaym
 
 
 class OverdraftCalls(Calls):
-    manage_overdraft = Rpc(pb.ManageOverdraftRequest, pb.ManageOverdraftResponse)
-    set_overdraft_limits = Rpc(pb.SetOverdraftLimitsRequest, pb.SetOverdraftLimitsResponse)
-    overdrafts = Rpc(pb.ListOverdraftsRequest, pb.ListOverdraftsResponse)
-    loan_book = Rpc(pb.GetLoanBookRequest, pb.GetLoanBookResponse)
+    manage_overdraft = rpc(pb.ManageOverdraftRequest, pb.ManageOverdraftResponse)
+    set_overdraft_limits = rpc(pb.SetOverdraftLimitsRequest, pb.SetOverdraftLimitsResponse)
+    overdrafts = rpc(pb.ListOverdraftsRequest, pb.ListOverdraftsResponse)
+    loan_book = rpc(pb.GetLoanBookRequest, pb.GetLoanBookResponse)
 
     async def overdraft_terms(self, currency: str) -> pb.GetOverdraftTermsResponse:
         request = pb.GetOverdraftTermsRequest(currency=currency)

@@ -16,7 +16,7 @@ from kibubu.payments.v1 import payments_pb2 as pb
 from kibubu.payments.v1.payments_pb2_grpc import PaymentsServiceStub
 
 from kibubu_client.attempts import ATTEMPT_S_MIN, PAUSE_S_MAX, PAUSE_S_MIN
-from kibubu_client.calls import Calls, Rpc
+from kibubu_client.calls import Calls, rpc
 from kibubu_client.channels import TlsFiles
 from kibubu_client.errors import InvalidRequestError, NotAppliedError, UnknownOutcomeError
 
@@ -32,14 +32,14 @@ _Quote = pb.QuotePaymentResponse
 
 
 class PaymentCalls(Calls):
-    stop_payment = Rpc(pb.StopPaymentRequest, pb.StopPaymentResponse)
-    check_balance = Rpc(pb.CheckBalanceRequest, pb.CheckBalanceResponse)
-    change_pin = Rpc(pb.ChangePinRequest, pb.OwnAccountResponse)
-    block_account = Rpc(pb.BlockAccountRequest, pb.OwnAccountResponse)
-    set_language = Rpc(pb.SetLanguageRequest, pb.SetLanguageResponse)
-    forget_biller = Rpc(pb.ForgetBillerRequest, pb.OwnAccountResponse)
-    dispute_reversal = Rpc(pb.DisputeReversalRequest, pb.DisputeReversalResponse)
-    set_repeat_rule = Rpc(pb.SetRepeatRuleRequest, pb.OwnAccountResponse)
+    stop_payment = rpc(pb.StopPaymentRequest, pb.StopPaymentResponse)
+    check_balance = rpc(pb.CheckBalanceRequest, pb.CheckBalanceResponse)
+    change_pin = rpc(pb.ChangePinRequest, pb.OwnAccountResponse)
+    block_account = rpc(pb.BlockAccountRequest, pb.OwnAccountResponse)
+    set_language = rpc(pb.SetLanguageRequest, pb.SetLanguageResponse)
+    forget_biller = rpc(pb.ForgetBillerRequest, pb.OwnAccountResponse)
+    dispute_reversal = rpc(pb.DisputeReversalRequest, pb.DisputeReversalResponse)
+    set_repeat_rule = rpc(pb.SetRepeatRuleRequest, pb.OwnAccountResponse)
 
     def __init__(self, addresses: Sequence[str], tls: TlsFiles, *, deadline_s: float = 10.0) -> None:
         super().__init__(addresses, tls, deadline_s=deadline_s)

@@ -18,7 +18,6 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from fraud.card import Card
 from fraud.evaluate import LEAK_AUPRC_MAX, leak_message, leaky_features, platt
 from fraud.fitting import Budget, Echo, Fitted, file_of, fit, log_odds
 from fraud.model import CARD_FILE, CARD_TEXT, METRICS_FILE, MODEL_FILE, sha256_of
@@ -37,6 +36,8 @@ STEPS_MIN = 10
 HONEST_ROWS_MAX, FRAUD_ROWS_MAX = 250_000, 100_000  # the most rows used for training
 PART_ROWS = 50_000  # how many rows' features are in memory at a time
 FALSE_POSITIVE_SHARES = (0.001, 0.01)
+
+Card = dict[str, Any]
 
 
 class ScoreHistogram:
