@@ -94,7 +94,7 @@ class SimFraudClient(FraudClient):
         self._metrics = metrics
         self._breaker = Breaker(process.clock.monotonic)
 
-    def _connect_anew(self, silent: object) -> None:
+    def _reconnect(self, silent: object) -> None:
         """The script has no connection to lose."""
 
     async def score(

@@ -1,9 +1,6 @@
 """Calls the fraud sidecar to score a batch of payments, with a deadline and a circuit breaker.
 
-Requests share one long-lived gRPC stream. `InFlight` tracks the payments and raw transfers that have been sent for
-scoring but not yet applied.
-
-A response is used only if it is fully valid. Otherwise the payments are unscored, and `policy` decides them. After
+A response is used only if it is fully valid. Otherwise the payments are unscored, and their amounts decide. After
 several consecutive failures the breaker opens, so that payments do not each wait for the deadline.
 
 Timeouts can also mean that a firewall has dropped the connection, so the client then reconnects. It also probes the
@@ -17,6 +14,7 @@ import itertools
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -38,17 +36,31 @@ from node.service import sources
 from node.service.fraud.thresholds import Thresholds
 from node.service.rpc.metrics import NodeMetrics
 
-# Sends scoring requests to the fraud sidecar over one long-lived gRPC stream.
-#
-# In Python, a separate call for each request takes about twice as long; `kibubu bench --fraud-cost` measures both.
-# Responses arrive in the order of the requests. A request that timed out keeps its place in the queue, and its late
-# response is discarded.
-
 LAST_SHARE = 0.1  # the share of the timeout that is reserved for reading a response that has already arrived
 Waiting = deque[asyncio.Future[fraud_pb2.ScoreResponse]]
+MISSES_TO_OPEN = 5
+OPEN_S = 1.0  # how long the breaker stays open before one trial call
+ROW_S = 40e-6  # added to the deadline per row; about 40 times the scoring time on a dedicated core
+REASONS_PER_ROW = 3
+FIRST_CALL_S = 10.0  # the timeout of the probe call, which also warms up a new connection
+PROBE_EVERY_S = KEEPALIVE_S / 2  # ensures that the sidecar has responded to a call between two keepalive pings
+OUTDATED_CHECK_S = 0.25  # the interval between checks for a renewed node certificate
+REPLACED_OPEN_S = 1.0  # how long a replaced connection stays open for its outstanding requests
+_DECISIONS = bytes(range(FraudDecision.ALLOW, FraudDecision.REFUSE + 1))  # the decisions that a sidecar may return
+_KES = CURRENCIES["KES"].number
+SCORED_STEPS: ContextVar[Sequence[Step]] = ContextVar("scored_steps", default=())
+"""The payments that the current task is scoring. Their IDs are sent along for the sidecar's logs and traces."""
+_NONE: Payments = np.zeros((0, FIELDS), dtype=np.int64)
 
 
 class ScoreStream:
+    """Sends scoring requests to the fraud sidecar over one long-lived gRPC stream.
+
+    In Python, a separate call for each request takes about twice as long; `kibubu bench --fraud-cost` measures both.
+    Responses arrive in the order of the requests. A request that timed out keeps its place in the queue, and its late
+    response is discarded.
+    """
+
     def __init__(self, open_call: Callable[[], Any]) -> None:
         """`open_call` starts the bidirectional gRPC call, and is called again whenever the stream has ended."""
         self._open_call = open_call
@@ -86,7 +98,7 @@ class ScoreStream:
         """Return the open stream, starting a new one if necessary."""
         if self._call is None or self._call.done():
             self._call, self._waiting = self._open_call(), deque()
-            reader = asyncio.create_task(_hand_out(self._call, self._waiting))
+            reader = asyncio.create_task(_read_responses(self._call, self._waiting))
             self._readers.add(reader)
             reader.add_done_callback(self._readers.discard)
         return self._call
@@ -97,7 +109,7 @@ class ScoreStream:
         await asyncio.gather(*self._readers)
 
 
-async def _hand_out(call: Any, waiting: Waiting) -> None:
+async def _read_responses(call: Any, waiting: Waiting) -> None:
     """Pass each response to the oldest waiting request. When the stream ends, fail all requests that still wait."""
     try:
         while (answer := await call.read()) is not grpc.aio.EOF:
@@ -118,20 +130,6 @@ async def _hand_out(call: Any, waiting: Waiting) -> None:
             other.set_exception(error)
 
 
-MISSES_TO_OPEN = 5
-OPEN_S = 1.0  # how long the breaker stays open before one trial call
-ROW_S = 40e-6  # added to the deadline per row; about 40 times the scoring time on a dedicated core
-REASONS_PER_ROW = 3
-FIRST_CALL_S = 10.0  # the timeout of the probe call, which also warms up a new connection
-PROBE_EVERY_S = KEEPALIVE_S / 2  # ensures that the sidecar has responded to a call between two keepalive pings
-OUTDATED_CHECK_S = 0.25  # the interval between checks for a renewed node certificate
-REPLACED_OPEN_S = 1.0  # how long a replaced connection stays open for its outstanding requests
-_DECISIONS = bytes(range(FraudDecision.ALLOW, FraudDecision.REFUSE + 1))  # the decisions that a sidecar may return
-_KES = CURRENCIES["KES"].number
-SCORED_STEPS: ContextVar[Sequence[Step]] = ContextVar("scored_steps", default=())
-"""The payments that the current task is scoring. Their IDs are sent along for the sidecar's logs and traces."""
-
-
 @dataclass(frozen=True, slots=True)
 class Scores:
     """The fraud sidecar's results for a batch of payments, with one row for each payment."""
@@ -144,6 +142,10 @@ class Scores:
     thresholds_version: int = 0
     # Shape (rows,); 1 means that the payer gets a step-up challenge first.
     challenges: npt.NDArray[np.uint8] = field(default_factory=lambda: np.zeros(0, np.uint8))
+
+    def ppm(self) -> npt.NDArray[np.int64]:
+        """Return the probabilities in parts per million, as the log stores them."""
+        return np.rint(self.probabilities.astype(np.float64) * 1_000_000).astype(np.int64)
 
     def only(self, kept: npt.NDArray[np.int64]) -> Scores:
         return Scores(
@@ -185,9 +187,9 @@ class Breaker:
 
 
 class _Connection:
-    def __init__(self, address: str, shown: TlsIdentity) -> None:
-        options = shown.options(TO_SIDECAR)
-        self.channel = grpc.aio.secure_channel(address, shown.channel_credentials(), options=options)
+    def __init__(self, address: str, identity: TlsIdentity) -> None:
+        options = identity.options(TO_SIDECAR)
+        self.channel = grpc.aio.secure_channel(address, identity.channel_credentials(), options=options)
         self.stub: Any = fraud_pb2_grpc.FraudServiceStub(self.channel)
         self.stream = ScoreStream(self.stub.ScoreStream)
 
@@ -209,8 +211,8 @@ class FraudClient:
         thresholds: Callable[[], Thresholds] = Thresholds,
     ) -> None:  # fmt: skip
         self._thresholds = thresholds
-        self._address, self._shown = address, TlsIdentity(TlsFiles(ca, cert, key))
-        self._connection = _Connection(address, self._shown)
+        self._address, self._identity = address, TlsIdentity(TlsFiles(ca, cert, key))
+        self._connection = _Connection(address, self._identity)
         self._schema = features.FEATURE_SCHEMA  # A sidecar of an older release accepts only the leading features.
         self._unanswered = 0  # consecutive timeouts on this connection
         self._closing: set[asyncio.Task[None]] = set()
@@ -227,32 +229,32 @@ class FraudClient:
     async def keep_connected(self) -> None:
         """Keep the sidecar connected for the node's lifetime, so that no payment spends its deadline on a handshake."""
         while True:
-            if self._shown.renew():
-                await self._change_over()
+            if self._identity.renew():
+                await self._renew_connection()
             connection = self._connection
             state = connection.channel.get_state(try_to_connect=True)
             if state is grpc.ChannelConnectivity.READY:
-                await self._ask_whether_it_is_there(connection)
-            await self._rest(connection, state)
+                await self._probe(connection)
+            await self._wait_for_change(connection, state)
 
-    async def _rest(self, connection: _Connection, state: grpc.ChannelConnectivity) -> None:
+    async def _wait_for_change(self, connection: _Connection, state: grpc.ChannelConnectivity) -> None:
         """Wait until the next probe is due, or until the connection state or the certificate changes."""
         change = asyncio.create_task(_change_of(connection.channel, state, PROBE_EVERY_S))
         try:
-            while not (change.done() or self._shown.is_outdated):
+            while not (change.done() or self._identity.is_outdated):
                 await asyncio.wait([change], timeout=OUTDATED_CHECK_S)
         finally:
             change.cancel()
 
-    async def _change_over(self) -> None:
+    async def _renew_connection(self) -> None:
         """Reconnect with the renewed certificate. Payments use the old connection until the new one has been probed."""
-        new = _Connection(self._address, self._shown)
+        new = _Connection(self._address, self._identity)
         try:
-            await self._ask_whether_it_is_there(new)
+            await self._probe(new)
         finally:
             self._replace_by(new, REPLACED_OPEN_S)
 
-    async def _ask_whether_it_is_there(self, connection: _Connection) -> None:
+    async def _probe(self, connection: _Connection) -> None:
         try:
             model = await connection.stub.GetModel(fraud_pb2.GetModelRequest(), timeout=FIRST_CALL_S)
             is_known = model.feature_schema in features.COUNTS_BY_SCHEMA
@@ -260,11 +262,11 @@ class FraudClient:
             connection.stream.open()
         except grpc.aio.AioRpcError as error:
             if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
-                self._connect_anew(connection)
+                self._reconnect(connection)
 
-    def _connect_anew(self, silent: _Connection) -> None:
+    def _reconnect(self, silent: _Connection) -> None:
         if silent is self._connection:
-            self._replace_by(_Connection(self._address, self._shown))
+            self._replace_by(_Connection(self._address, self._identity))
 
     def _replace_by(self, new: _Connection, former_open_s: float = 0) -> None:
         former, self._connection, self._unanswered = self._connection, new, 0
@@ -277,7 +279,7 @@ class FraudClient:
         if connection is self._connection:
             self._unanswered += 1
             if self._unanswered >= MISSES_TO_OPEN:
-                self._connect_anew(connection)
+                self._reconnect(connection)
 
     async def score(
         self, rows: npt.NDArray[np.float32], meanwhile: Callable[[], None] = lambda: None, ledgers: Sequence[int] = ()
@@ -288,7 +290,7 @@ class FraudClient:
         all if no request is sent. `ledgers` has the currency of each row.
         """
         if not self._breaker.lets_through():
-            self._miss("breaker_open")
+            self._metrics.fraud_misses.labels("breaker_open").inc()
             return None
         packed = rows[:, : features.COUNTS_BY_SCHEMA[self._schema]].astype("<f4", copy=False).tobytes()
         request = fraud_pb2.ScoreRequest(feature_schema=self._schema, rows=len(rows), features=packed)
@@ -303,24 +305,19 @@ class FraudClient:
             scores = checked_scores(answer, len(rows), thresholds.version)
         except TimeoutError:
             self._note_timeout(connection)
-            self._breaker.missed()
-            self._miss("deadline_exceeded")
-            return None
+            reason = "deadline_exceeded"
         except grpc.aio.AioRpcError as error:
-            self._breaker.missed()
-            self._miss(error.code().name.lower())
-            return None
+            reason = error.code().name.lower()
         except BadAnswerError:
-            self._breaker.missed()
-            self._miss("bad_answer")
-            return None
-        self._breaker.answered()
-        self._unanswered = 0
-        self._metrics.fraud_call.observe(time.perf_counter() - started_at)
-        return scores
-
-    def _miss(self, reason: str) -> None:
+            reason = "bad_answer"
+        else:
+            self._breaker.answered()
+            self._unanswered = 0
+            self._metrics.fraud_call.observe(time.perf_counter() - started_at)
+            return scores
+        self._breaker.missed()
         self._metrics.fraud_misses.labels(reason).inc()
+        return None
 
     async def close(self) -> None:
         await asyncio.gather(self._connection.close(), *self._closing)
@@ -340,13 +337,11 @@ def _add_costs(request: fraud_pb2.ScoreRequest, thresholds: Thresholds, ledgers:
         )
 
 
-async def _change_of(channel: grpc.aio.Channel, state: grpc.ChannelConnectivity, most_s: float) -> None:
-    """Wait until the channel changes state or is closed, for at most `most_s` seconds."""
-    try:
-        async with asyncio.timeout(most_s):
+async def _change_of(channel: grpc.aio.Channel, state: grpc.ChannelConnectivity, timeout_s: float) -> None:
+    """Wait until the channel changes state or is closed, for at most `timeout_s` seconds."""
+    with suppress(TimeoutError, grpc.aio.UsageError):
+        async with asyncio.timeout(timeout_s):
             await channel.wait_for_state_change(state)
-    except (TimeoutError, grpc.aio.UsageError):
-        pass
 
 
 def checked_scores(answer: fraud_pb2.ScoreResponse, rows: int, thresholds_version: int = 0) -> Scores:
@@ -372,14 +367,12 @@ def checked_scores(answer: fraud_pb2.ScoreResponse, rows: int, thresholds_versio
     )
 
 
-# Tracks the payments and raw transfers that have been sent for scoring but not yet applied.
-#
-# The features of later payments must include them. Use this only on the service's event loop.
-
-_NONE: Payments = np.zeros((0, FIELDS), dtype=np.int64)
-
-
 class InFlight:
+    """Tracks the payments and raw transfers that have been sent for scoring but not yet applied.
+
+    The features of later payments must include them. Use this only on the service's event loop.
+    """
+
     def __init__(self) -> None:
         self._parts: dict[int, Payments] = {}
         self._keys = itertools.count(1)

@@ -18,21 +18,21 @@ from kibubu_client.currencies import CURRENCIES, currency_of_ledger
 from kibubu_client.default_amounts import minor_like
 from kibubu_client.operator import CURRENCY_RULE
 from kibubu_client.phones import currency_of_phone
-from node.ledger.features import FIRST_PIN_NS
+from node.ledger.features import FIRST_PIN_NS, HOUR_NS
 from node.ledger.fraud_costs import COST_MAX
 from node.ledger.statuses import FraudDecision
 from node.payments.document_rules import check_only_key, parse_toml
 from node.service.records.in_force import InForce
 from node.storage.books.ledger_store import LedgerStore
 
-# Gives each amount in the fraud settings its value in a currency.
-#
-# An amount in the table `currencies.GHS` applies to that currency. An amount at the top of a setting applies to every
-# other currency, in that currency's own minor units. An amount that is not set is a default, which is scaled.
-
 BY_CURRENCY = "currencies"
 CurrencyAmounts = tuple[tuple[int, str, int], ...]  # the ledger, name and value of each amount
 Minor = TypeVar("Minor", int, float)
+KIND, KEY = "fraud_rules", "all"
+RULE_REASON_FIRST = 200  # Reason codes below this are model features; the others are rules.
+LISTED_MAX = 1_000
+_AMOUNTS, _UNSCORED = ("pin_cool_down_from_minor", "sim_cool_down_from_minor", "cap_minor"), "unscored_allow_max_minor"
+NUMBERS = ("pin_cool_down_h", "sim_cool_down_h", *_AMOUNTS)
 
 
 class DefaultAmount(int):
@@ -40,7 +40,11 @@ class DefaultAmount(int):
 
 
 def amount_in(ledger: int, name: str, general: Minor, amounts: CurrencyAmounts) -> Minor:
-    """Return a named amount in a ledger's currency. `general` is its value at the top of the setting."""
+    """Return a named amount in a ledger's currency. `general` is its value at the top of the setting.
+
+    An amount in the table `currencies.GHS` applies to that currency. An amount at the top of a setting applies to every
+    other currency, in that currency's own minor units. An amount that is not set is a default, which is scaled.
+    """
     for its_ledger, its_name, minor in amounts:
         if (its_ledger, its_name) == (ledger, name):
             return minor
@@ -63,14 +67,6 @@ def currency_amounts(tables: Any, names: Sequence[str]) -> CurrencyAmounts:
                 raise ValueError(f"{field}: must be a whole number from 0 to {COST_MAX:,}, not {str(minor)[:40]!r}")
             found.append((CURRENCIES[letters].number, name, minor))
     return tuple(found)
-
-
-KIND, KEY = "fraud_rules", "all"
-RULE_REASON_FIRST = 200  # Reason codes below this are model features; the others are rules.
-LISTED_MAX = 1_000
-_AMOUNTS, _UNSCORED = ("pin_cool_down_from_minor", "sim_cool_down_from_minor", "cap_minor"), "unscored_allow_max_minor"
-NUMBERS = ("pin_cool_down_h", "sim_cool_down_h", *_AMOUNTS)
-HOUR_NS = 3_600_000_000_000
 
 
 class Rule(IntEnum):
@@ -210,8 +206,7 @@ def _raised(decision: FraudDecision, to: FraudDecision, rule: Rule) -> tuple[Fra
 def rules_from(table: Mapping[str, Any]) -> FraudRules:
     """Parse the table `fraud.rules`. Raise RulesError if it is invalid."""
     known = {*NUMBERS, "lists", BY_CURRENCY}
-    unknown = sorted(set(table) - known)
-    if unknown:
+    if unknown := sorted(set(table) - known):
         raise RulesError(f"fraud.rules.{unknown[0]}: unknown setting; must be one of {', '.join(sorted(known))}")
     numbers = {name: value for name, value in table.items() if name in NUMBERS}
     for name, value in numbers.items():

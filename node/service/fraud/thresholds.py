@@ -1,9 +1,7 @@
 """Parses the settings that turn scores into decisions: `fraud_thresholds` (costs and thresholds) and `fraud_mode`.
 
-If the sidecar does not score a payment in time, a small amount is allowed and a larger one is held.
-
-The setting is a TOML document in the ledger, so all nodes share it. Each version records its author, and each payment
-records the version that decided it. Until the setting exists, the costs in the model card apply.
+The thresholds are a TOML document in the ledger, so all nodes share it. Each version records its author, and each
+payment records the version that decided it. Until the document exists, the model card's costs apply.
 """
 
 from __future__ import annotations
@@ -33,16 +31,25 @@ from node.service.fraud.rules import (
 from node.service.records.in_force import InForce
 from node.storage.books.ledger_store import LedgerStore
 
-# Parses the `fraud_mode` setting, which says whether the fraud model decides payments or only observes them.
-#
-# A new cluster starts in watch (shadow) mode. Without the setting, as in a cluster that an earlier release created, the
-# model decides.
-
 MODE_KIND, MODE_KEY = "fraud_mode", "all"
 WATCH_MODE = b'mode = "watch"\n'
+KIND, KEY = "fraud_thresholds", "all"
+TWO_PERSON = "two_person_above_minor"
+TWO_PERSON_ABOVE_MINOR = DefaultAmount(5_000_000)
+_COST_AMOUNTS = ("wrong_hold_minor", "wrong_refusal_minor", "challenge_friction_minor")
+HOLD, REFUSE, ASK, AUTO = "hold", "refuse", "ask", "auto"
+WORDS = {"challenge_yes": (HOLD, REFUSE), "challenge_wrong": (HOLD, REFUSE), "pin_cool_down": (ASK, HOLD, AUTO)}
+SPARES, SPARES_H, SPARES_H_MAX = "challenge_spares_h", 24, REMEMBERED_S // 3_600
+LATER_FIELDS = ("fraud_share", "pin_cool_down", SPARES)  # release 0.1.0 ignores a document that has one of them
 
 
 class Mode(NamedTuple):
+    """The `fraud_mode` setting, which says whether the fraud model decides payments or only observes them.
+
+    A new cluster starts in watch (shadow) mode. Without the setting, as in a cluster that an earlier release created,
+    the model decides.
+    """
+
     is_watching: bool = False
     is_upgraded: bool = True  # true if the ledger had accounts before the mode was first set
 
@@ -67,16 +74,6 @@ def check_mode_document(key: str, body: bytes) -> str:
     check_only_key(key, MODE_KEY)
     is_watching(body)
     return MODE_KEY
-
-
-KIND, KEY = "fraud_thresholds", "all"
-TWO_PERSON = "two_person_above_minor"
-TWO_PERSON_ABOVE_MINOR = DefaultAmount(5_000_000)
-_COST_AMOUNTS = ("wrong_hold_minor", "wrong_refusal_minor", "challenge_friction_minor")
-HOLD, REFUSE, ASK, AUTO = "hold", "refuse", "ask", "auto"
-WORDS = {"challenge_yes": (HOLD, REFUSE), "challenge_wrong": (HOLD, REFUSE), "pin_cool_down": (ASK, HOLD, AUTO)}
-SPARES, SPARES_H, SPARES_H_MAX = "challenge_spares_h", 24, REMEMBERED_S // 3_600
-LATER_FIELDS = ("fraud_share", "pin_cool_down", SPARES)  # release 0.1.0 ignores a document that has one of them
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,6 +160,7 @@ def check_document(key: str, body: bytes) -> str:
 
 
 def decision_without_score(amount_minor: int, allow_max_minor: int) -> FraudDecision:
+    """Decide a payment that the sidecar did not score in time: allow a small amount, and hold a larger one."""
     return FraudDecision.ALLOW_UNSCORED if amount_minor <= allow_max_minor else FraudDecision.HOLD_UNSCORED
 
 

@@ -101,7 +101,7 @@ async def test_a_sidecar_of_the_first_release_gets_the_features_it_knows(client:
     requests: list[fraud_pb2.ScoreRequest] = []
     sidecar.schema = features.schema_of(features.FIRST_FEATURE_COUNT)
     sidecar.answer = lambda request: requests.append(request) or good(request)
-    await client._ask_whether_it_is_there(client._connection)
+    await client._probe(client._connection)
     assert await client.score(ROWS) is not None
     assert [(one.feature_schema, len(one.features)) for one in requests] == [(sidecar.schema, 2 * 44 * 4)]
 

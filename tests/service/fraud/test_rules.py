@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 
+from node.ledger.features import HOUR_NS
 from node.ledger.statuses import FraudDecision
-from node.service.fraud.rules import HOUR_NS, FraudRules, Listed, Rule, RulesError, rules_from
+from node.service.fraud.rules import FraudRules, Listed, Rule, RulesError, rules_from
 
 NOW = 1_795_500_000_000_000_000
 ALLOW, HOLD, REFUSE = FraudDecision.ALLOW, FraudDecision.HOLD, FraudDecision.REFUSE
