@@ -5,6 +5,8 @@ The functions raise InvalidRequestError, naming the field and the rule, for an i
 
 from __future__ import annotations
 
+from functools import partial
+
 from kibubu.ledger.v1 import ledger_pb2
 from kibubu.raft.v1 import raft_pb2
 
@@ -38,71 +40,53 @@ def creating(account: ledger_pb2.NewAccount, field: str) -> raft_pb2.Command:
 
 def pin_setting(request_id: bytes, number: int, pin: str, pin_key: bytes) -> raft_pb2.Command:
     """Return the command that sets a new account's PIN. The verifier needs the account number, so it comes later."""
-    return raft_pb2.Command(
-        request_id=_derived_request_id(request_id),
-        set_pin_verifier=raft_pb2.SetPinVerifier(
-            account_number=number, pin_verifier=pin_rules.verifier(pin_key, number, pin)
-        ),
-    )
+    derived_id = bytes([request_id[0] ^ 0xF0]) + request_id[1:]  # The account's request ID, top four bits inverted.
+    return raft_pb2.Command(request_id=derived_id, set_pin_verifier=_pin_verifier(pin_key, number, pin))
 
 
-def _derived_request_id(request_id: bytes) -> bytes:
-    """Return the request ID for setting the PIN: the account's request ID with its top four bits inverted."""
-    return bytes([request_id[0] ^ 0xF0]) + request_id[1:]
+def _pin_verifier(pin_key: bytes, number: int, pin: str, *, temporary: bool = False) -> raft_pb2.SetPinVerifier:
+    verifier = pin_rules.verifier(pin_key, number, pin)
+    return raft_pb2.SetPinVerifier(account_number=number, pin_verifier=verifier, temporary=temporary)
 
 
 def changing(update: ledger_pb2.AccountUpdate, field: str, pin_key: bytes) -> raft_pb2.Command:
     id_from_bytes(update.request_id, f"{field}.request_id")
-    command = raft_pb2.Command(request_id=update.request_id)
+    command = partial(raft_pb2.Command, request_id=update.request_id)
     number = update.account_number
     match update.WhichOneof("change"):
         case "add_handle":
             handle = _handle(update.add_handle, f"{field}.add_handle")
-            command.add_handle.CopyFrom(raft_pb2.AddHandle(account_number=number, handle=handle))
+            return command(add_handle=raft_pb2.AddHandle(account_number=number, handle=handle))
         case "set_flags":
-            command.set_flags.CopyFrom(raft_pb2.SetFlags(account_number=number, flags=update.set_flags))
+            return command(set_flags=raft_pb2.SetFlags(account_number=number, flags=update.set_flags))
         case "change_flags":
-            change = update.change_flags
-            command.change_flags.CopyFrom(
-                raft_pb2.ChangeFlags(account_number=number, add=change.add, remove=change.remove)
-            )
+            flags = update.change_flags
+            return command(change_flags=raft_pb2.ChangeFlags(account_number=number, add=flags.add, remove=flags.remove))
         case "remove_handle":
             # The handle is not validated, because older releases accepted forms that are now refused.
             named = raft_pb2.AccountHandle(key=update.remove_handle.key, value=update.remove_handle.value)
-            command.remove_handle.CopyFrom(raft_pb2.RemoveHandle(account_number=number, handle=named))
+            return command(remove_handle=raft_pb2.RemoveHandle(account_number=number, handle=named))
         case "set_overdraft_limit_minor":
-            command.set_overdraft_limit.CopyFrom(
-                raft_pb2.SetOverdraftLimit(
-                    account_number=number, overdraft_limit_minor=update.set_overdraft_limit_minor
-                )
-            )
-        case "set_pin":
-            _check_pin(update.set_pin, f"{field}.set_pin")
-            verifier = pin_rules.verifier(pin_key, number, update.set_pin)
-            command.set_pin_verifier.CopyFrom(raft_pb2.SetPinVerifier(account_number=number, pin_verifier=verifier))
-        case "reset_pin":
-            _check_pin(update.reset_pin, f"{field}.reset_pin")
-            verifier = pin_rules.verifier(pin_key, number, update.reset_pin)
-            command.set_pin_verifier.CopyFrom(
-                raft_pb2.SetPinVerifier(account_number=number, pin_verifier=verifier, temporary=True)
-            )
+            limit_minor = update.set_overdraft_limit_minor
+            limit = raft_pb2.SetOverdraftLimit(account_number=number, overdraft_limit_minor=limit_minor)
+            return command(set_overdraft_limit=limit)
+        case "set_pin" | "reset_pin" as change:
+            pin = getattr(update, change)
+            _check_pin(pin, f"{field}.{change}")
+            return command(set_pin_verifier=_pin_verifier(pin_key, number, pin, temporary=change == "reset_pin"))
         case "set_sim_swap_time_ns":
             swapped_s = update.set_sim_swap_time_ns // 1_000_000_000
-            command.set_sim_swap_time.CopyFrom(raft_pb2.SetSimSwapTime(account_number=number, swapped_s=swapped_s))
+            return command(set_sim_swap_time=raft_pb2.SetSimSwapTime(account_number=number, swapped_s=swapped_s))
+        case "block" if update.block:
+            return command(block_account=raft_pb2.BlockAccount(account_number=number))
         case "block":
-            if not update.block:
-                raise InvalidRequestError(
-                    f"{field}.block: must be true or omitted; reset the PIN to unblock an account"
-                )
-            command.block_account.CopyFrom(raft_pb2.BlockAccount(account_number=number))
+            raise InvalidRequestError(f"{field}.block: must be true or omitted; reset the PIN to unblock an account")
         case "set_tier":
-            command.set_tier.CopyFrom(raft_pb2.SetTier(account_number=number, tier=update.set_tier))
+            return command(set_tier=raft_pb2.SetTier(account_number=number, tier=update.set_tier))
         case "set_name":
             _check_name(update.set_name, f"{field}.set_name")
-            command.set_name.CopyFrom(raft_pb2.SetName(account_number=number, name=update.set_name))
-        case _:
-            raise InvalidRequestError(f"{field}.change: missing")
-    return command
+            return command(set_name=raft_pb2.SetName(account_number=number, name=update.set_name))
+    raise InvalidRequestError(f"{field}.change: missing")
 
 
 def for_older_nodes(command: raft_pb2.Command, rules: int, flags_now: int) -> raft_pb2.Command:
@@ -122,8 +106,7 @@ def for_older_nodes(command: raft_pb2.Command, rules: int, flags_now: int) -> ra
 
 
 def _check_pin(pin: str, field: str) -> None:
-    problem = pin_rules.problem_with(pin)
-    if problem:
+    if problem := pin_rules.problem_with(pin):
         raise InvalidRequestError(f"{field}: {problem}")
 
 

@@ -1,7 +1,5 @@
 """Checks raw transfers before they are proposed: who may end a reservation, and which IDs are in the archive.
 
-A reservation is ended only through the service that made it.
-
 A raw ledger client may post and void raw reservations. Those of a payment, a reversal or the fraud check end only
 through their own services, which check who decides and whether a second approver is needed.
 
@@ -137,13 +135,6 @@ def _reserved_in(transfers: Records, of_payments: bool) -> Iterable[tuple[int, i
     return zip(mine["id_lo"].astype(np.int64).tolist(), mine["id_hi"].astype(np.int64).tolist(), strict=True)
 
 
-# Handles raw transfers whose own ID, or whose pending transfer's ID, is in the archive.
-#
-# To apply one, every node must pause its log and read an archive file, and a node that cannot read it must stop. The
-# leader therefore checks the files first, in a thread, and proposes such a call in parts, so that other callers are
-# served in between.
-
-
 class TransferGroup(NamedTuple):
     """Packed transfers that are submitted together, with the archived entries that they refer to."""
 
@@ -152,6 +143,13 @@ class TransferGroup(NamedTuple):
 
 
 class ArchivedIds:
+    """Handles raw transfers whose own ID, or whose pending transfer's ID, is in the archive.
+
+    To apply one, every node must pause its log and read an archive file, and a node that cannot read it must stop. The
+    leader therefore checks the files first, in a thread, and proposes such a call in parts, so that other callers are
+    served in between.
+    """
+
     def __init__(self, store: LedgerStore, create: Callable[[bytes], Awaitable[Records]]) -> None:
         self._store, self._create = store, create
         self._turn = asyncio.Lock()  # Parts of several callers must not share an entry.

@@ -15,7 +15,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Executor
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 
 import numpy as np
 import numpy.typing as npt
@@ -25,9 +25,9 @@ from node.ledger.history import Int64s
 from node.ledger.layout import W_CODE_FLAGS
 from node.ledger.overlay import AMOUNT, KIND, PAYEE, PAYER, Payments, lay_over
 from node.ledger.records import BATCH_TRANSFERS_MAX, REPLY, SCORING_NOT_ZERO, TRANSFER, Records, TransferFlag
-from node.ledger.rows import AnyRows
 from node.ledger.scoring import payments_of, words_of, write_decisions
 from node.ledger.statuses import FraudDecision, Status
+from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT
 from node.payments.plan import HOLD_TIMEOUT_S
 from node.protection import add_reporters
@@ -46,11 +46,11 @@ from node.service.rpc.metrics import NodeMetrics
 from node.service.transfers.checks import ArchivedIds, ReservationOwnerCheck, Statuses, may_be_refused
 from node.storage.books.ledger_store import LedgerStore
 
-_SECOND_NS = 1_000_000_000
 THREAD_FROM_ROWS = 256  # smaller batches compute their features inline, because waking a thread costs more
 _LINKED = int(TransferFlag.LINKED) << 16
 _RECORD, _CODE_AT = TRANSFER.itemsize, 88
 _LOOKED_THROUGH_MAX = 8 * _RECORD  # bytes
+_OF_RULES = (Column.CREATED_NS, Column.PIN_SET_NS, Column.TIER)
 _NONE: Int64s = np.zeros(0, dtype=np.int64)
 
 
@@ -86,50 +86,38 @@ class _Decided:
     thresholds_version: int
 
 
+@dataclass(eq=False)
 class TransferPipeline:
     """Validates, scores and submits raw transfers. Without a fraud client or transfer codes, it scores nothing.
 
     `listed` maps the entries of the fraud rules' lists to account numbers.
     """
 
-    def __init__(
-        self,
-        store: LedgerStore,
-        admission: Admission,
-        fraud: FraudClient | None,
-        metrics: NodeMetrics,
-        policy: ScoringPolicy,
-        *,
-        in_flight: InFlight | None = None,
-        listed: Callable[[Sequence[Listed]], Mapping[int, Sequence[Listed]]] = lambda _: {},
-        reported: ReportedRecipients | None = None,
-        thread: Executor | None = None,
-        time_ns: Callable[[], int] = sources.time_ns,
-    ) -> None:
-        self._store = store
-        self._admission = admission
-        self._fraud = fraud if policy.codes else None
-        self._metrics = metrics
-        self._policy = policy
-        self._reported = reported
-        self._codes = np.array(policy.codes, dtype=np.int64)
-        self._scored_codes = frozenset(policy.codes)
-        self._ends = ReservationOwnerCheck(store, admission)
-        self._archived = ArchivedIds(store, self._judge_and_create)
-        self._in_flight = in_flight or InFlight()
-        self._listed = listed
-        self._thread = thread
-        self._time_ns = time_ns
+    store: LedgerStore
+    admission: Admission
+    fraud: FraudClient | None
+    metrics: NodeMetrics
+    policy: ScoringPolicy
+    _: KW_ONLY
+    in_flight: InFlight = field(default_factory=InFlight)
+    listed: Callable[[Sequence[Listed]], Mapping[int, Sequence[Listed]]] = lambda _: {}
+    reported: ReportedRecipients | None = None
+    thread: Executor | None = None
+    time_ns: Callable[[], int] = sources.time_ns
+
+    def __post_init__(self) -> None:
+        if not self.policy.codes:
+            self.fraud = None
+        self._codes = np.array(self.policy.codes, dtype=np.int64)
+        self._scored_codes = frozenset(self.policy.codes)
+        self._ends = ReservationOwnerCheck(self.store, self.admission)
+        self._archived = ArchivedIds(self.store, self._judge_and_create)
         self._loop = asyncio.get_running_loop()
         self._waiting: deque[_Call] = deque()
-        self._queued_transfers = 0
+        self.queue_length = 0  # in transfers
         self._rounds = self._scoring = 0  # batches in flight, and those of them still being scored
         self._round_is_due = False
         self._tasks: set[asyncio.Task[None]] = set()
-
-    @property
-    def queue_length(self) -> int:
-        return self._queued_transfers
 
     async def create(self, packed: bytes) -> Records:
         """Submit packed transfers and return their REPLY records. Raises a ServiceError or ArchiveError."""
@@ -142,7 +130,7 @@ class TransferPipeline:
             return await self._create(packed)
         transfers = np.frombuffer(packed, TRANSFER)
         refusals, late = await self._ends.judge(transfers)
-        for at, status in legal_refusals(self._store, transfers, self._admission.commands_on_their_way):
+        for at, status in legal_refusals(self.store, transfers, self.admission.commands_on_their_way):
             refusals[at] = refusals[at] or status
         if not refusals.any():
             return await self._create(packed, late)
@@ -156,20 +144,18 @@ class TransferPipeline:
         return replies
 
     async def _create(self, packed: bytes, late_ends: Int64s = _NONE) -> Records:
-        if self._fraud is None or (len(packed) <= _LOOKED_THROUGH_MAX and not self._has_scored_codes(packed)):
-            return (await self._admission.submit(transfers=packed)).replies
+        if self.fraud is None or (len(packed) <= _LOOKED_THROUGH_MAX and not self._has_scored_codes(packed)):
+            return (await self.admission.submit(transfers=packed)).replies
         words = words_of(packed)
-        payments, scored = payments_of(self._store.columns, words, self._codes)
+        payments, scored = payments_of(self.store.columns, words, self._codes)
         if not scored:
-            return (await self._admission.submit(transfers=packed)).replies
-        if self._queued_transfers + len(words) > QUEUED_TRANSFERS_MAX:
-            raise self._metrics.queue_full(
-                "scoring", "the queue of transfers to be scored is full; nothing was applied"
-            )
+            return (await self.admission.submit(transfers=packed)).replies
+        if self.queue_length + len(words) > QUEUED_TRANSFERS_MAX:
+            raise self.metrics.queue_full("scoring", "the queue of transfers to be scored is full; nothing was applied")
         call = _Call(
             packed, payments, scored, bool(words[-1, W_CODE_FLAGS] & _LINKED), late_ends, self._loop.create_future()
         )
-        self._queued_transfers += len(words)
+        self.queue_length += len(words)
         self._waiting.append(call)
         self._wake()
         limit = self._loop.call_later(OUTCOME_WAIT_S, _give_up, call.future)
@@ -215,7 +201,7 @@ class TransferPipeline:
             if calls and transfers > BATCH_TRANSFERS_MAX:
                 break
             self._waiting.popleft()
-            self._queued_transfers -= len(call.payments)
+            self.queue_length -= len(call.payments)
             if call.future.done():
                 transfers -= len(call.payments)
                 continue
@@ -227,8 +213,8 @@ class TransferPipeline:
     async def _round(self, calls: list[_Call]) -> None:
         packed = bytearray(b"".join([call.packed for call in calls]))
         payments = np.concatenate([call.payments for call in calls])
-        before = self._in_flight.rows()
-        flight = self._in_flight.add(payments)
+        before = self.in_flight.rows()
+        flight = self.in_flight.add(payments)
         is_scoring = True
         write_for(by_transfers([(call.actor, len(call.payments)) for call in calls]))
         try:
@@ -240,7 +226,7 @@ class TransferPipeline:
             self._scoring -= 1
             self._wake()
             # There is no timeout, because later scores must include these transfers until their outcome is known.
-            applied = await self._admission.submit(
+            applied = await self.admission.submit(
                 transfers=bytes(packed),
                 scored=True,
                 model_version=decided.model_version,
@@ -253,7 +239,7 @@ class TransferPipeline:
                     call.future.set_exception(error)
             return
         finally:
-            self._in_flight.remove(flight)
+            self.in_flight.remove(flight)
             self._rounds -= 1
             self._scoring -= is_scoring
             self._wake()
@@ -282,81 +268,69 @@ class TransferPipeline:
 
     async def _decide(self, before: Payments, payments: Payments) -> _Decided:
         """Decide each transfer by its score, or by the fallback policy if it has none. Then apply the fraud rules."""
-        now_ns = self._time_ns()
+        now_ns = self.time_ns()
         wanted = payments[payments[:, KIND] != 0]
-        ledgers = self._store.columns[wanted[:, PAYER], Column.LEDGER]
+        ledgers = self.store.columns[wanted[:, PAYER], Column.LEDGER]
         scores = await self._scores(before, payments, ledgers, now_ns)
         if scores is None:
-            rules, configured = self._policy.rules(), self._policy.unscored_allow_max_minor
+            rules, configured = self.policy.rules(), self.policy.unscored_allow_max_minor
             distinct, places = np.unique(ledgers, return_inverse=True)
             max_minor = np.array([rules.unscored_allow_max_minor(one, configured) for one in distinct.tolist()])
             decisions = decisions_without_score(wanted[:, AMOUNT], max_minor[places])
             nothing = np.zeros(len(wanted), dtype=np.uint8)
             decided = _Decided(decisions, nothing.astype(np.int64), nothing, 0, 0)
         else:
-            ppm = np.rint(scores.probabilities.astype(np.float64) * 1_000_000).astype(np.int64)
-            decided = _Decided(
-                scores.decisions.copy(), ppm, scores.reasons[:, 0].copy(), scores.model_version,
-                scores.thresholds_version,
-            )  # fmt: skip
-        if self._policy.thresholds().is_watching:
+            versions = scores.model_version, scores.thresholds_version
+            decided = _Decided(scores.decisions.copy(), scores.ppm(), scores.reasons[:, 0].copy(), *versions)
+        if self.policy.thresholds().is_watching:
             for stop in (FraudDecision.HOLD, FraudDecision.REFUSE):
-                self._metrics.fraud_watched.labels(stop.name.lower()).inc(int((decided.decisions == stop).sum()))
+                self.metrics.fraud_watched.labels(stop.name.lower()).inc(int((decided.decisions == stop).sum()))
             decided.decisions[:] = FraudDecision.ALLOW_UNSCORED if scores is None else FraudDecision.ALLOW
         for ledger in np.unique(ledgers).tolist():
-            self._apply_rules(self._policy.rules().of(ledger), decided, wanted, ledgers == ledger, now_ns)
+            self._apply_rules(self.policy.rules().of(ledger), decided, wanted, ledgers == ledger, now_ns)
         for number, count in enumerate(np.bincount(decided.decisions).tolist()):
             if count:
-                self._metrics.fraud_decisions.labels(FraudDecision(number).name.lower()).inc(count)
+                self.metrics.fraud_decisions.labels(FraudDecision(number).name.lower()).inc(count)
         return decided
 
     async def _scores(self, before: Payments, payments: Payments, ledgers: Int64s, now_ns: int) -> Scores | None:
-        if self._fraud is None:
+        if self.fraud is None:
             return None
-        overlay = lay_over(self._store.columns, before, payments)
-        if self._thread is not None and len(overlay.every) >= THREAD_FROM_ROWS:
-            rows = await self._loop.run_in_executor(self._thread, overlay.extract, now_ns)
+        overlay = lay_over(self.store.columns, before, payments)
+        if self.thread is not None and len(overlay.every) >= THREAD_FROM_ROWS:
+            rows = await self._loop.run_in_executor(self.thread, overlay.extract, now_ns)
         else:
             rows = overlay.extract(now_ns)
-        if self._reported:
+        if self.reported:
             wanted = payments[payments[:, KIND] != 0]
-            for at, count in self._reported.of_accounts(wanted[:, PAYEE].tolist()).items():
+            for at, count in self.reported.of_accounts(wanted[:, PAYEE].tolist()).items():
                 add_reporters(rows[at], wanted.item(at, KIND), count)
         started_at = time.perf_counter()
-        scores = await self._fraud.score(rows, ledgers=ledgers.tolist())
-        self._metrics.stage_score.observe(time.perf_counter() - started_at)
+        scores = await self.fraud.score(rows, ledgers=ledgers.tolist())
+        self.metrics.stage_score.observe(time.perf_counter() - started_at)
         return scores
 
     def _apply_rules(
         self, rules: FraudRules, decided: _Decided, wanted: Payments, in_currency: npt.NDArray[np.bool_], now_ns: int
     ) -> None:
-        listed = self._listed(rules.lists) if rules.lists else {}
-        concerned = _may_be_raised(rules, self._store.columns, wanted, now_ns)
+        listed = self.listed(rules.lists) if rules.lists else {}
+        amounts_minor, concerned = wanted[:, AMOUNT], np.zeros(len(wanted), np.bool_)
+        if amounts_minor.max() >= rules.least_minor:  # Only the transfers that a rule may affect are checked singly.
+            created_ns, pin_set_ns, tiers = (self.store.columns[wanted[:, PAYER], column] for column in _OF_RULES)
+            concerned = rules.may_concern(amounts_minor, created_ns, pin_set_ns, (tiers >> SIM_SHIFT) * NS, now_ns)
         if listed:
             concerned |= np.isin(wanted[:, PAYER : PAYEE + 1], list(listed)).any(axis=1)
         for at in np.flatnonzero(concerned & in_currency).tolist():
             payer, payee, amount_minor = wanted[at, : AMOUNT + 1].tolist()
-            row = self._store.columns[payer]
+            row = self.store.columns[payer]
             decision, rule = rules.decide(
                 FraudDecision(int(decided.decisions[at])), amount_minor=amount_minor,
                 created_ns=int(row[Column.CREATED_NS]), pin_set_ns=int(row[Column.PIN_SET_NS]), now_ns=now_ns,
-                sim_swapped_ns=(int(row[Column.TIER]) >> SIM_SHIFT) * _SECOND_NS,
+                sim_swapped_ns=(int(row[Column.TIER]) >> SIM_SHIFT) * NS,
                 listed=(*listed.get(payer, ()), *listed.get(payee, ())),
             )  # fmt: skip
             if rule is not None:
                 decided.decisions[at], decided.reasons[at] = decision, RULE_REASON_FIRST + rule
-
-
-def _may_be_raised(rules: FraudRules, columns: AnyRows, wanted: Payments, now_ns: int) -> npt.NDArray[np.bool_]:
-    """Return a mask of the transfers that a cool-down or the cap may affect. Only those are checked one by one."""
-    amounts, payers = wanted[:, AMOUNT], wanted[:, PAYER]
-    may: npt.NDArray[np.bool_] = amounts >= (rules.cap_minor or np.iinfo(np.int64).max)
-    if bool((amounts >= rules.least_minor).any()):
-        pins_s, sims_s = columns[payers, Column.PIN_SET_NS] // _SECOND_NS, columns[payers, Column.TIER] >> SIM_SHIFT
-        now_s = now_ns // _SECOND_NS
-        may |= (amounts >= rules.pin_cool_down_from_minor) & (pins_s >= now_s - 3_600 * rules.pin_cool_down_h)
-        may |= (amounts >= rules.sim_cool_down_from_minor) & (sims_s >= now_s - 3_600 * rules.sim_cool_down_h)
-    return may
 
 
 def _give_up(future: asyncio.Future[Records]) -> None:
