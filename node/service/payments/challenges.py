@@ -53,7 +53,7 @@ def choose(view: LedgerView, order: Order, reasons: tuple[int, ...]) -> Question
 
 
 def is_late(view: LedgerView, stored: StoredPayment) -> bool:
-    return view.time_ns() > stored.timestamp_ns + ANSWER_S * 1_000_000_000
+    return view.time_ns() > stored.timestamp_ns + ANSWER_S * NS
 
 
 def earlier_answer(view: LedgerView, stored: StoredPayment) -> Answer:
@@ -65,7 +65,9 @@ def with_answer(view: LedgerView, order: Order, challenged: StoredPayment, text:
     """Return the order with the graded answer. Raises InvalidRequestError if the answer is malformed."""
     question = Question(int(challenged.record["question"]))
     if not is_well_formed(question, text):
-        raise InvalidRequestError(f"answer: must be {_form(question)}, or 9 to ask for a review")
+        yes_or_no = question in (Question.STRANGER, Question.MONEY_BACK)
+        form = "1 for yes or 2 for no" if yes_or_no else f"the last {DIGITS} digits of the number"
+        raise InvalidRequestError(f"answer: must be {form}, or 9 to ask for a review")
     if question is Question.RECENT_DIGITS:
         endings = payee_endings(view, order, view.time_ns())
         answer = evaluate_answer(question, text, numbers=endings.secret, shown=endings.shown)
@@ -82,10 +84,7 @@ def without_second_guess(view: LedgerView, order: Order, now_ns: int) -> Order:
     """
     signing = order.signing
     is_guess = signing.question in fraud_stops.PROOFS and signing.answer in (Answer.RIGHT, Answer.WRONG)
-    if (
-        is_guess
-        and fraud_stops.standing(view.store.columns[order.payer_account], now_ns) == fraud_stops.ChallengeState.FAILED
-    ):
+    if is_guess and fraud_stops.standing(view.store.columns[order.payer_account], now_ns) == ChallengeState.FAILED:
         return replace(order, signing=replace(signing, answer=Answer.WAIT))
     return order
 
@@ -115,11 +114,6 @@ def fraud_report(order: Order) -> raft_pb2.Command:
     rows = {"label": "fraud", "source": "customer_report", "comment": f"yes to the question {question.name.lower()}"}
     body = "".join(f"{name} = {json.dumps(text)}\n" for name, text in rows.items())
     return LABEL.put(payment_id, body, request_id=derived_id(payment_id, "answered yes"), replaces_version=0)
-
-
-def _form(question: Question) -> str:
-    yes_or_no = question in (Question.STRANGER, Question.MONEY_BACK)
-    return "1 for yes or 2 for no" if yes_or_no else f"the last {DIGITS} digits of the number"
 
 
 class Proof(NamedTuple):
@@ -172,10 +166,8 @@ def payee_endings(view: LedgerView, order: Order, now_ns: int) -> Endings:
             elif int(transfer.record["amount_minor"]) >= least_minor and _has_moved(view, transfer):
                 old.append(number[-DIGITS:])
     for as_of_ns in (old_ns, 0) if old else ():
-        shown += [
-            one.payee
-            for one in RecentPayees(view, account, as_of_ns, HistoryCache()).habits(PaymentKind.SEND_MONEY).payees
-        ]
+        habits = RecentPayees(view, account, as_of_ns, HistoryCache()).habits(PaymentKind.SEND_MONEY)
+        shown += [one.payee for one in habits.payees]
     endings = {number[-DIGITS:] for number in shown}
     return Endings([one for one in dict.fromkeys(old) if one not in endings][:PROOF_NUMBERS_MAX], endings)
 
@@ -286,9 +278,7 @@ class ChallengePolicy:
         return self._is_proven(self._thresholds.challenge_spares_h)
 
     def _is_proven(self, within_h: int) -> bool:
-        """Return whether the owner gave a right proof within these hours, and after the last PIN change and SIM
-        swap.
-        """
+        """Return whether the owner gave a right proof within these hours, after any PIN change or SIM swap."""
         since_ns = max(
             self._now_ns - within_h * HOUR_NS + NS,
             int(self._row[Column.PIN_SET_NS]),

@@ -101,9 +101,8 @@ def report_disputing(store: LedgerStore, stored: StoredPayment) -> int:
 
 
 CUSTOMER_AUTHOR = "customer"  # The author of a fraud label that comes from a customer's answer.
-LABEL = RecordType(
-    "fraud_label", ID_KEY, TEXT, CUSTOMER_AUTHOR
-)  # TOML; products/fraud_review/rules/labels.py validates it
+# A label is TOML, which products/fraud_review/rules/labels.py validates.
+LABEL = RecordType("fraud_label", ID_KEY, TEXT, CUSTOMER_AUTHOR)
 
 
 def is_labelled_fraud(store: LedgerStore, stored: StoredPayment) -> bool:

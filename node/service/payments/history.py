@@ -1,7 +1,5 @@
 """Reads what happened to earlier payments: whether the money moved, what was reversed, and how a reservation ended.
 
-It also finds references that are longer than the 20 bytes of a payment record, which then holds only the beginning.
-
 An action that may succeed only once, such as ending a reservation, has an ID derived from the original payment's ID and
 an attempt number. The ledger keeps the IDs of refused transfers too, so the attempt number is the count of earlier
 refusals. Attempts in flight are not counted, so concurrent attempts share an ID and the ledger accepts only one.
@@ -17,7 +15,7 @@ from node.ledger import layout
 from node.ledger.records import REFERENCE_BYTES_MAX, Records, TransferFlag, asked_id, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus, Status, TransferCode
 from node.ledger.usage import TIER, TIER_MASK
-from node.payments.kinds import Signer
+from node.payments.kinds import KindTerms, Signer, terms_of
 from node.payments.limits import available_minor
 from node.payments.plan import LEGS_MAX, Leg, derived_id, pack_chain
 from node.service.records.codecs import TEXT
@@ -28,7 +26,11 @@ REVERSALS_OF_A_PAYMENT_MAX = 64
 _PENDING = int(TransferFlag.PENDING)
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 _OF_REPORTS = (TransferCode.FRAUD_HOLD, TransferCode.REIMBURSEMENT)
-_GONE = (layout.VOIDED, layout.EXPIRED)
+GONE = (layout.VOIDED, layout.EXPIRED)  # The ends of a reservation that leave the money with the payer.
+LONG_REFERENCE = RecordType("bulk-reference", "{:016x}".format, TEXT)  # Keyed by the payment's content hash.
+CUT_BYTES_MIN = REFERENCE_BYTES_MAX - 3  # A UTF-8 character that did not fit has at most four bytes.
+REFERENCE_FINDERS: list[Callable[[LedgerStore, StoredPayment], str]] = []
+"""Products that keep a payment's whole reference in a record of their own add a function that reads it."""
 
 
 class Received(NamedTuple):
@@ -41,6 +43,10 @@ class Received(NamedTuple):
 
 def id_of(stored: StoredPayment) -> int:
     return int(stored.record["id_hi"]) << 64 | int(stored.record["id_lo"])
+
+
+def terms_in(stored: StoredPayment) -> KindTerms:
+    return terms_of(int(stored.record["kind"]), int(stored.record["signer"]))
 
 
 def leg_ids_of(stored: StoredPayment) -> tuple[int, ...]:
@@ -241,27 +247,25 @@ class PaymentHistory:
         The next reversal takes that number as its own. The ledger accepts each number once, so the sum cannot have
         grown by the time that reversal is applied. Returns and reimbursements after a fraud report take numbers too.
         """
-        sum_minor = 0
+        first_legs = list(self._reversal_legs(payment_id))
+        return len(first_legs), sum(map(self._reversed_minor, first_legs))
+
+    def _reversal_legs(self, payment_id: int) -> Iterator[StoredTransfer]:
+        """Yield the first leg of each reversal attempt, oldest first."""
         for number in range(REVERSALS_OF_A_PAYMENT_MAX):
-            transfer = self._store.lookup_transfer(derived_id(payment_id, "reversal", number))
-            if transfer is None:
-                return number, sum_minor
-            sum_minor += self._reversed_minor(transfer)
-        return REVERSALS_OF_A_PAYMENT_MAX, sum_minor
+            if (transfer := self._store.lookup_transfer(derived_id(payment_id, "reversal", number))) is None:
+                return
+            yield transfer
 
     def reversals_of(self, original: StoredPayment) -> Iterator[StoredPayment]:
         """Yield the reversals that reached the ledger, oldest first, whatever their outcome. Refunds are left out."""
-        for number in range(REVERSALS_OF_A_PAYMENT_MAX):
-            transfer = self._store.lookup_transfer(derived_id(id_of(original), "reversal", number))
-            if transfer is None:
-                return
-            stored = self.payment_of(transfer)
+        for stored in map(self.payment_of, self._reversal_legs(id_of(original))):
             if stored is not None and int(stored.record["kind"]) == PaymentKind.REVERSAL:
                 yield stored
 
     def was_left_with_receiver(self, original: StoredPayment) -> bool:
         """Return whether a reversal of this payment was rejected by an operator or has expired."""
-        return any(self.end(one) in _GONE for one in self.reversals_of(original))
+        return any(self.end(one) in GONE for one in self.reversals_of(original))
 
     def asked_back_ns(self, original: StoredPayment) -> int:
         """Return when a reversal of the payment was first requested or made, or 0 if never."""
@@ -269,25 +273,24 @@ class PaymentHistory:
 
     def returned_minor(self, payment_id: int) -> int:
         """Return what the payee gave back for good. Reserved reversals are left out, because they can be voided."""
-        ids = (derived_id(payment_id, "reversal", number) for number in range(self.reversals(payment_id)[0]))
-        found = [one for one in map(self._store.lookup_transfer, ids) if one is not None]
+        found = self._reversal_legs(payment_id)
         by_payee = (one for one in found if int(one.record["code"]) != TransferCode.REIMBURSEMENT)
         return sum(self._reversed_minor(one) for one in by_payee if self._end_of(one) != layout.ACTIVE)
 
     def commissions_returned_minor(self, payment_id: int, reversals: int) -> int:
-        return self._beside_minor(payment_id, reversals, "commission-returned", TransferCode.COMMISSION)
+        return self._side_legs_minor(payment_id, reversals, "commission-returned", TransferCode.COMMISSION)
 
     def converted_back_minor(self, payment_id: int, reversals: int) -> int:
         """Return what the reversals and reimbursements of a remittance give its payer, in the payer's currency."""
-        reimbursed_minor = self._beside_minor(payment_id, reversals, "reversal", TransferCode.REIMBURSEMENT)
-        return reimbursed_minor + self._beside_minor(payment_id, reversals, "converted-back", TransferCode.REVERSAL)
+        reimbursed_minor = self._side_legs_minor(payment_id, reversals, "reversal", TransferCode.REIMBURSEMENT)
+        return reimbursed_minor + self._side_legs_minor(payment_id, reversals, "converted-back", TransferCode.REVERSAL)
 
     def was_fee_returned(self, payment_id: int, reversals: int) -> bool:
         """A fee may consist only of taxes, so the first tax is looked at too."""
         first_legs = ("fee-returned", TransferCode.FEE_RETURNED), ("excise-returned", TransferCode.EXCISE_RETURNED)
-        return any(self._beside_minor(payment_id, reversals, *one) for one in first_legs)
+        return any(self._side_legs_minor(payment_id, reversals, *one) for one in first_legs)
 
-    def _beside_minor(self, payment_id: int, reversals: int, purpose: str, code: TransferCode) -> int:
+    def _side_legs_minor(self, payment_id: int, reversals: int, purpose: str, code: TransferCode) -> int:
         ids = (derived_id(payment_id, purpose, number) for number in range(reversals))
         found = map(self._store.lookup_transfer, ids)
         return sum(self._taken_minor(one, code) for one in found if one is not None)
@@ -304,7 +307,7 @@ class PaymentHistory:
         """Return the transfer's amount, or 0 if it was refused, voided or expired, or has another code."""
         if int(transfer.outcome["status"]) or int(transfer.record["code"]) != code:
             return 0
-        return 0 if self._end_of(transfer) in _GONE else int(transfer.record["amount_minor"])
+        return 0 if self._end_of(transfer) in GONE else int(transfer.record["amount_minor"])
 
     def _end_of(self, transfer: StoredTransfer) -> int:
         if not int(transfer.record["flags"]) & _PENDING:
@@ -327,24 +330,17 @@ class PaymentHistory:
         return tier.clock.day_number(stored.timestamp_ns) + 1 if tier is not None else 0
 
 
-# Finds references that are longer than the 20 bytes of a payment record, which then holds only the beginning.
-#
-# The full reference of a bulk row is stored under the payment's content hash before the row is paid. An API operation
-# stores its own.
-
-LONG_REFERENCE = RecordType("bulk-reference", "{:016x}".format, TEXT)  # Keyed by the payment's content hash.
-CUT_BYTES_MIN = REFERENCE_BYTES_MAX - 3  # A UTF-8 character that did not fit has at most four bytes.
-REFERENCE_FINDERS: list[Callable[[LedgerStore, StoredPayment], str]] = []
-"""Products that keep a payment's whole reference in a record of their own add a function that reads it."""
-
-
 def reference_beginning(reference: str) -> str:
     """Return as many whole characters of the reference as a payment record holds."""
     return reference.encode()[:REFERENCE_BYTES_MAX].decode(errors="ignore")
 
 
 def whole_reference(store: LedgerStore, stored: StoredPayment) -> str:
-    """Return the full reference of a payment of any kind."""
+    """Return the full reference of a payment of any kind. A payment record holds only its first 20 bytes.
+
+    The full reference of a bulk row is stored under the payment's content hash before the row is paid. An API operation
+    stores its own.
+    """
     record = stored.record
     if int(record["kind"]) == PaymentKind.BULK_PAYOUT:
         whole = LONG_REFERENCE.read(store, int(record["content_hash"]))

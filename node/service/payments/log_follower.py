@@ -14,9 +14,9 @@ from node.service.payments import waits
 from node.storage.batch_codec import OpenBatch, open_batch
 from node.storage.books.ledger_store import LedgerStore
 
-BATCHES_IN_LOOK_MAX = 1_000  # Log entries per read.
+ENTRIES_IN_READ_MAX = 1_000
 OLDER_PAYMENTS_MAX = 5_000  # A read of earlier reservations ends with the entry that reaches this many.
-BATCHES_BYTES_MAX = 8 << 20
+READ_BYTES_MAX = 8 << 20
 
 
 class Reserved(NamedTuple):
@@ -36,7 +36,7 @@ class Reserved(NamedTuple):
 class LogFollower:
     def __init__(
         self, store: LedgerStore, codes: Sequence[int], wanted: Callable[[Records], Any], *, timed: bool | None = None,
-        on_commands: Callable[[bytes], None] = lambda commands: None, older_in_look_max: int = BATCHES_IN_LOOK_MAX,
+        on_commands: Callable[[bytes], None] = lambda commands: None,
     ) -> None:  # fmt: skip
         """`codes` and `timed` select first legs, as in `waiting_references`, and `wanted` masks payment records.
 
@@ -44,7 +44,6 @@ class LogFollower:
         """
         self._store, self._wanted, self._on_commands = store, wanted, on_commands
         self._codes, self._timed = codes, timed
-        self._older_in_look_max = older_in_look_max
         self._read_to = -1  # The last position read, or -1 before the first read as leader.
         self._older: list[int] = []  # Earlier positions with open reservations that are still to be read.
         self._waiting: Collection[int] = ()  # The references of those reservations.
@@ -58,7 +57,7 @@ class LogFollower:
         if self._read_to < 0:
             await self._begin()
         found, read = list[Reserved](), 0
-        for position in self._older[: self._older_in_look_max]:
+        for position in self._older[:ENTRIES_IN_READ_MAX]:
             for opened in self._opened(position, position):
                 found += (one for one in self._reserved(opened) if one.reference in self._waiting)
             read += 1
@@ -86,7 +85,7 @@ class LogFollower:
         self._read_to = read_to
 
     def _opened(self, first: int, last: int) -> Iterator[OpenBatch]:
-        for batch in self._store.export(first, min(last, first + BATCHES_IN_LOOK_MAX - 1), BATCHES_BYTES_MAX):
+        for batch in self._store.export(first, min(last, first + ENTRIES_IN_READ_MAX - 1), READ_BYTES_MAX):
             self._read_to = max(self._read_to, batch.position)
             if batch.entry:  # A new leader's no-op entry is empty.
                 yield open_batch(batch)

@@ -107,9 +107,7 @@ class ManualReceipts:
 
 
 def lookup_receipt(view: LedgerView, place: ParsedReceipt, receipt: str) -> payments_pb2.LookupPaymentResponse:
-    """Find the manual debit with this receipt, in either receipt format, and describe it as a payment without a
-    kind.
-    """
+    """Find the manual debit with this receipt, in either format, and describe it as a payment without a kind."""
     store = view.store
     first, end = (store.position_at(time_ns) for time_ns in place.span_ns)
     positions = [*range(place.first_position_from(max(first, 1)), end, POSITIONS)]
@@ -126,11 +124,8 @@ def event_of(view: LedgerView, debit: ManualDebit) -> feed_pb2.PaymentEvent:
     record, parts = stored.record, [one.record for one in (*debit.earlier_parts, stored)]
     amount_minor = sum(int(one["amount_minor"]) for one in parts)
     saved_minor = sum(int(one["amount_minor"]) for one in parts if parties.kind_of(int(one["debit_account"])) in FUNDS)
-    payer, payee, currency = (
-        int(record["debit_account"]),
-        int(record["credit_account"]),
-        BY_NUMBER.get(int(record["ledger"])),
-    )
+    payer, payee = int(record["debit_account"]), int(record["credit_account"])
+    currency = BY_NUMBER.get(int(record["ledger"]))
     from_owner, to_owner = (owner_of(view.store, account) or account for account in (payer, payee))
     available_minor = int(stored.outcome["debit_available_minor"])
     if saved_minor:

@@ -13,9 +13,8 @@ from kibubu.payments.v1 import payments_pb2
 
 from node.ledger.records import TransferFlag, reference_of
 from node.ledger.statuses import TransferCode
-from node.payments.kinds import terms_of
 from node.service.limits import RECENT_WALK_MAX
-from node.service.payments.history import payment_id_of, reference_text
+from node.service.payments.history import payment_id_of, reference_text, terms_in
 from node.service.payments.holdings import fund_accounts
 from node.service.payments.parties import outside_party
 from node.service.payments.view import LedgerView
@@ -93,7 +92,7 @@ def _line(view: LedgerView, holder: int, account: int, moves: list[_Move]) -> pa
 
 def counterparty(view: LedgerView, account: int, stored: StoredPayment) -> tuple[str, str]:
     """Return the counterparty's name and number, also for a payment that passes through an operator's account."""
-    terms, sent = terms_of(int(stored.record["kind"]), int(stored.record["signer"])), view.history.paid_by(stored)
+    terms, sent = terms_in(stored), view.history.paid_by(stored)
     if (outside := outside_party(view.store, stored)) is not None:
         return outside.name or outside.number, outside.number
     if sent is not stored and terms.hands_over_at_once:  # An agent redeemed a voucher.

@@ -1,7 +1,6 @@
 """Finds the parties of payments: accounts by handle, names by account, the operator's accounts and outside parties.
 
-Every payment needs the look-ups of accounts, so they are cached. An outside party has no account here, such as the
-holder of a bank account.
+Every payment needs the look-ups of accounts, so they are cached.
 """
 
 from __future__ import annotations
@@ -87,13 +86,11 @@ class PaymentParties:
 
     def operators(self, ledger: int) -> tuple[int, int]:
         """Return the accounts for fees and for excise duty. A missing account is 0."""
-        return self._operators.get(ledger) or self._find_operators(ledger)
-
-    def _find_operators(self, ledger: int) -> tuple[int, int]:
-        fees, excise = (self.system(ledger, name) for name in ("fees", "excise"))
-        if fees and excise:
-            self._operators[ledger] = fees, excise
-        return fees, excise
+        if (found := self._operators.get(ledger)) is None:
+            found = self.system(ledger, "fees"), self.system(ledger, "excise")
+            if all(found):
+                self._operators[ledger] = found
+        return found
 
     def bearer(self, account: int) -> str:
         """Return who pays the fee on payments to this merchant, or an empty string if the merchant has not chosen."""
@@ -111,18 +108,13 @@ class PaymentParties:
         currency = self._tariffs.currency_of(int(self._store.columns[account, Column.LEDGER]))
         for handle, number in profile.handles if profile is not None else ():
             if handle in fee_policies.HANDLES:
-                document = self._store.document(
-                    fee_policies.BILLER_KIND, fee_policies.biller_key_of(currency, handle, number)
-                )
-                if document is not None:
+                key = fee_policies.biller_key_of(currency, handle, number)
+                if (document := self._store.document(fee_policies.BILLER_KIND, key)) is not None:
                     return fee_policies.parse_biller(document.body)
         return ""
 
     def tax_account(self, ledger: int, name: str) -> int:
         return usable_tax_account(self._store, self.system(ledger, name))
-
-    def can_pay_agents(self, ledger: int) -> bool:
-        return self.system(ledger, "commissions") > 0
 
     def listed(self, lists: Sequence[Listed]) -> dict[int, list[Listed]]:
         """Group fraud list entries by account, in every currency that has a tariff. Do not change the result.
@@ -186,13 +178,13 @@ class PaymentParties:
         return ""
 
 
-# The party of a payment who has no account here, such as the holder of a bank account.
-#
-# The ledger knows only the partner's account. A product that keeps the party's details registers a function to read
-# them.
-
-
 class OutsideParty(NamedTuple):
+    """The party of a payment who has no account here, such as the holder of a bank account.
+
+    The ledger knows only the partner's account. A product that keeps the party's details registers a function to read
+    them.
+    """
+
     name: str
     number: str  # a phone, meter or account number
     institution: str

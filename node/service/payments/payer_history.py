@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from node.ledger import layout, relations
+from node.ledger import relations
 from node.ledger.columns import AccountKind, Column
 from node.ledger.features import HOUR_NS, OUTSIDE_KINDS
 from node.ledger.statuses import COUNTED_CODES, PaymentKind
@@ -18,21 +18,20 @@ from node.payments.kinds import KINDS, KindTerms
 from node.service.limits import RECENT_WALK_MAX
 from node.service.payments.extensions import REVERSAL_FINDERS
 from node.service.payments.fraud_reports import is_labelled_fraud
-from node.service.payments.history import reference_text
+from node.service.payments.history import GONE, reference_text
 from node.service.payments.order import Order, Promise
 from node.service.payments.parties import OutsideParty, outside_party
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import StoredPayment
 from node.storage.books.payments_made import PaymentMade
 
-# Decides whether a payer knows the destination of a payment through a partner: a phone, a meter or an account.
-#
-# An account's row remembers only the partner, so the fraud model treats every destination as new. The payer's history
-# is read only when the model would stop the payment, so that other payments cost nothing more.
-
 PARTNER_KINDS = (AccountKind.AIRTIME, AccountKind.LIQUIDITY)
 _RAILS = (PaymentKind.BUY_AIRTIME, *OUTSIDE_KINDS)
 _YOUNG_NS = relations.YOUNG_H * HOUR_NS
+READS_MAX = 40  # for one decision
+ARCHIVED_READS_MAX = 8  # The scan stops after this many archived entries, because each takes milliseconds.
+# Of a route's payments, this many of the largest are read from the last week, and as many from before.
+ROUTE_READS_MAX, SHARED_ROUTE_READS_MAX = 2, 12
 
 
 def is_own_phone(view: LedgerView, order: Order) -> bool:
@@ -49,11 +48,9 @@ def is_own_bank(view: LedgerView, order: Order, earlier: Iterable[StoredPayment]
     if order.terms.kind is not PaymentKind.SEND_TO_BANK or (outside := order.promise.outside) is None:
         return False
     names, payer = _words(outside.name), order.payer_account
-    if len(names) <= 1 or view.parties.kind_of(payer) != AccountKind.CUSTOMER:
-        return False
-    return names == _words(view.parties.name_of(payer)) and not any(
-        is_labelled_fraud(view.store, one) for one in earlier
-    )
+    may_be_own = len(names) > 1 and view.parties.kind_of(payer) == AccountKind.CUSTOMER
+    is_own = may_be_own and names == _words(view.parties.name_of(payer))
+    return is_own and not any(is_labelled_fraud(view.store, one) for one in earlier)
 
 
 def _words(name: str) -> list[str]:
@@ -68,6 +65,10 @@ def is_known_destination(
     Only delivered payments that are over a week old count as earlier, so a thief cannot quickly make a destination
     known. The payer's own phone counts as having received the payer's usual amount. A payment that is labelled as
     fraud makes its destination unknown, or a reported theft would vouch for the next one.
+
+    A destination is a phone, a meter or an account behind a partner. An account's row remembers only the partner, so
+    the fraud model treats every destination as new. The payer's history is read only when the model would stop the
+    payment, so that other payments cost nothing more.
     """
     if order.terms.kind not in _RAILS:
         return False
@@ -78,7 +79,7 @@ def is_known_destination(
             return False
         amount_minor = int(stored.record["amount_minor"])
         if stored.timestamp_ns > now_ns - _YOUNG_NS:
-            recent_minor += 0 if view.history.end(stored) in (layout.VOIDED, layout.EXPIRED) else amount_minor
+            recent_minor += 0 if view.history.end(stored) in GONE else amount_minor
         elif amount_minor > largest_minor and was_delivered(view, stored):
             largest_minor = amount_minor
     return bool(recent_minor <= 2 * largest_minor)
@@ -108,13 +109,6 @@ def was_delivered(view: LedgerView, stored: StoredPayment) -> bool:
     return view.history.moved(stored) and not is_reversed
 
 
-READS_MAX = 40  # for one decision
-ARCHIVED_READS_MAX = 8  # The scan stops after this many archived entries, because each takes milliseconds.
-# Of a route's payments, this many of the largest are read from the last week, and as many from before.
-ROUTE_READS_MAX, SHARED_ROUTE_READS_MAX = 2, 12
-_GONE = (layout.VOIDED, layout.EXPIRED)
-
-
 class Read(NamedTuple):
     by_payee: dict[object, list[tuple[Order, StoredPayment]]]
     unread_minor: int  # paid in the last week
@@ -132,7 +126,7 @@ def route_of(terms: KindTerms, payee: int) -> int:
 
 class PayerHistory:
     def __init__(self, view: LedgerView, account: int, now_ns: int) -> None:
-        self._view, self._account, self._old_ns = view, account, now_ns - relations.YOUNG_H * HOUR_NS
+        self._view, self._account, self._old_ns = view, account, now_ns - _YOUNG_NS
         self._read: dict[int, Read] = {}
         self._reads_left, store = READS_MAX, view.store
         self.by_route: defaultdict[int, list[PaymentMade]] = defaultdict(list)
@@ -145,7 +139,7 @@ class PayerHistory:
                 self.by_route[route_of(terms, one.payee)].append(one)
 
     def stands(self, one: PaymentMade) -> bool:
-        return not one.was_reserved or self._view.store.pending_end(one.reference) not in _GONE
+        return not one.was_reserved or self._view.store.pending_end(one.reference) not in GONE
 
     def earlier(self, order: Order) -> tuple[list[StoredPayment], int]:
         """Return the payments to the order's payee that were read, and how much more it may have got this week."""

@@ -1,7 +1,5 @@
 """The entry point for payments on the leader. It answers retries, queues new payments and runs them in micro-batches.
 
-`PaymentsHealth` reports whether the node accepts payments. It inspects state and makes no test payment.
-
 scheduling.py has the queue and the locks, and processor.py decides each micro-batch. The invariants are:
 
 - An ID is processed once. A second call with the same ID waits for the first one's outcome.
@@ -16,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine, Mapping, Sequence
+from dataclasses import dataclass
 from itertools import compress
 from typing import cast
 
@@ -61,6 +60,7 @@ _log = logging.getLogger("kibubu.service")
 _INTERNAL = "internal error and the outcome is unknown; retry with the same ID"
 _SKIPPED = b""
 FAST_PATH_FROM = 4  # With fewer requests in a micro-batch, setting up the arrays costs more than it saves.
+TAKEN, REFUSED = "taken", "refused"
 
 
 class PaymentPipeline:
@@ -355,33 +355,28 @@ def _actors(batch: Sequence[QueuedPayment]) -> Actor | Divide | None:
     return by_payment_id({one.payment_id: actor for one, actor in zip(batch, actors, strict=True) if actor is not None})
 
 
-TAKEN, REFUSED = "taken", "refused"
-
-
+@dataclass(frozen=True)
 class PaymentsHealth:
-    def __init__(
-        self,
-        is_ready: Callable[[], bool],
-        room: FreeSpaceMonitor,
-        pipeline: PaymentPipeline,
-        tariffs: Tariffs,
-        fraud: FraudClient | None,
-        time_ns: Callable[[], int],
-    ) -> None:
-        self._is_ready, self._room, self._pipeline = is_ready, room, pipeline
-        self._tariffs, self._fraud, self._time_ns = tariffs, fraud, time_ns
+    """Reports whether the node accepts payments. It inspects state and makes no test payment."""
+
+    is_ready: Callable[[], bool]
+    space: FreeSpaceMonitor
+    pipeline: PaymentPipeline
+    tariffs: Tariffs
+    fraud: FraudClient | None
+    time_ns: Callable[[], int]
 
     def __call__(self) -> str:
         """Return a sentence that begins with TAKEN or REFUSED and names the most serious problem."""
-        now_ns = self._time_ns()
-        currencies = {self._tariffs.currency_of(ledger): ledger for ledger in sorted(self._tariffs.ledgers)}
-        unpriced = [name for name, ledger in currencies.items() if self._tariffs.in_force(ledger, now_ns) is None]
-        wrong_pins = self._pipeline.processor.last_pins.count(PinVerdict.WRONG)
-        if not self._is_ready():
+        now_ns = self.time_ns()
+        currencies = {self.tariffs.currency_of(ledger): ledger for ledger in sorted(self.tariffs.ledgers)}
+        unpriced = [name for name, ledger in currencies.items() if self.tariffs.in_force(ledger, now_ns) is None]
+        wrong_pins = self.pipeline.processor.last_pins.count(PinVerdict.WRONG)
+        if not self.is_ready():
             return f"{REFUSED}, this node is not the leader"
-        if self._room.room is not SpaceLevel.OK:
-            return f"{REFUSED}, {self._room.shortage}"
-        if self._pipeline.queue_length >= QUEUED_PAYMENTS_MAX:
+        if self.space.room is not SpaceLevel.OK:
+            return f"{REFUSED}, {self.space.shortage}"
+        if self.pipeline.queue_length >= QUEUED_PAYMENTS_MAX:
             return f"{REFUSED}, the queue is full with {QUEUED_PAYMENTS_MAX:,} payments"
         if len(unpriced) == len(currencies):
             return f"{REFUSED}, no tariff is in force: load one with `kibubu tariff load`"
@@ -392,6 +387,6 @@ class PaymentsHealth:
             )
         if unpriced:
             return f"{TAKEN}, but not in {', '.join(unpriced)}, which has no tariff in force"
-        if self._fraud is not None and not self._fraud.answers:
+        if self.fraud is not None and not self.fraud.answers:
             return f"{TAKEN}, but the fraud sidecar does not answer: large payments are held for review"
         return TAKEN

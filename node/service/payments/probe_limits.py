@@ -1,11 +1,4 @@
-"""Limits what a payer can learn about strangers: their names from quotes, and their balances from refusals.
-
-A payer could otherwise measure a stranger's balance with payments that the payee's balance cap refuses.
-
-Each node shows a payer one name after each payment, and one a day, without recording it. That covers nearly every
-honest quote. Any further name needs the leader, which records it in the log, so the daily limit holds whichever node or
-edge answers and across restarts. Beyond the limit a quote still succeeds, but without the name.
-"""
+"""Limits what a payer can learn about strangers: their names from quotes, and their balances from refusals."""
 
 from __future__ import annotations
 
@@ -40,6 +33,7 @@ from node.storage.books.ledger_store import LedgerStore
 _LOOKUPS = RecordType("name-lookups", NUMBER_KEY, plain_json(dict[str, int]), is_finished=never)
 _DAY_NS = DAY_S * NS
 _GROWTH = 1 << 16  # The array grows by this many accounts.
+_PROBE_NS = CAP_PROBE_S * NS
 
 
 def names_a_person(terms: KindTerms) -> bool:
@@ -48,6 +42,13 @@ def names_a_person(terms: KindTerms) -> bool:
 
 
 class NameLookups:
+    """Limits the names that quotes show to one payer.
+
+    Each node shows a payer one name after each payment, and one a day, without recording it. That covers nearly every
+    honest quote. Any further name needs the leader, which records it in the log, so the daily limit holds whichever
+    node or edge answers and across restarts. Beyond the limit a quote still succeeds, but without the name.
+    """
+
     def __init__(
         self, store: LedgerStore, tariffs: Tariffs, parties: PaymentParties, time_ns: Callable[[], int]
     ) -> None:
@@ -67,10 +68,9 @@ class NameLookups:
 
     def needs_no_record(self, payment: payments_pb2.Payment) -> bool:
         """Return whether any node may show the payee's name in the quote of this payment."""
-        terms = KINDS[payment.kind]
-        if not names_a_person(terms):
-            return True
-        payer, number = self._payer_and_number(payment)
+        return not names_a_person(KINDS[payment.kind]) or self._takes_free_lookup(*self._payer_and_number(payment))
+
+    def _takes_free_lookup(self, payer: int, number: str) -> bool:
         row = self._store.columns[payer]
         return not row[Column.FLAGS] & AccountFlag.PIN_LOCKED and self.is_free(payer, number, row.item(LAST_OUT))
 
@@ -80,9 +80,7 @@ class NameLookups:
 
     async def may_show(self, payer: int, number: str, admission: Admission) -> bool:
         """Count a look-up of a name outside the ledger on the leader, and return whether the name may be shown."""
-        row = self._store.columns[payer]
-        is_free = not row[Column.FLAGS] & AccountFlag.PIN_LOCKED and self.is_free(payer, number, row.item(LAST_OUT))
-        return is_free or await self._record(payer, number, admission)
+        return self._takes_free_lookup(payer, number) or await self._record(payer, number, admission)
 
     async def _record(self, payer: int, number: str, admission: Admission) -> bool:
         store, now_ns = self._store, self._time_ns()
@@ -112,15 +110,13 @@ class NameLookups:
         return payer, normalised(payment.payee, currency)
 
 
-# Stops a payer from measuring a stranger's balance with payments that the payee's balance cap refuses.
-#
-# Each such refusal reveals that the balance is above some amount. After a few, the payer gets the same refusal for
-# every payment to that payee for a while, whatever the balance is. The leader keeps the count in memory.
-
-_PROBE_NS = CAP_PROBE_S * NS
-
-
 class CapProbes:
+    """Stops a payer from measuring a stranger's balance with payments that the payee's balance cap refuses.
+
+    Each such refusal reveals that the balance is above some amount. After a few, the payer gets the same refusal for
+    every payment to that payee for a while, whatever the balance is. The leader keeps the count in memory.
+    """
+
     def __init__(self) -> None:
         self.forgiven_ns: dict[tuple[int, int], int] = {}  # When the refusals of each payer and payee stop counting.
 

@@ -1,7 +1,5 @@
 """Decides one micro-batch: pricing, validation, risk, posting and outcomes, in that order. Start reading at `run`.
 
-`Spans` records the leader's spans in a payment's trace (see payment_tracing.py), and only while tracing is on.
-
 A micro-batch makes one call to the fraud sidecar and writes one log entry. It holds staged payments, which are objects,
 and a FastBatch, whose rows the fast path has already priced and validated. A fast-path payment that the fraud check or
 the ledger objects to becomes a staged payment and keeps its place, so both paths write the same log.
@@ -51,9 +49,13 @@ Origins = Mapping[int, tuple[bytes, int]]
 """Maps an order's ID to the caller's payment ID and span. The two IDs differ for the answer to a challenge."""
 _DECIDE, _COMMIT = "decide", "commit"
 _ID_BYTES = 16
+_OPERATOR_LACKS_MONEY = PaymentStatus.OPERATOR_HAS_NOT_THE_MONEY.name.lower()
+Outcomes = list[payments_pb2.Outcome | bytes | None]
 
 
 class Spans:
+    """Records the leader's spans in a payment's trace (see payment_tracing.py), and only while tracing is on."""
+
     def __init__(self) -> None:
         self._open: dict[int, Step] = {}  # By order ID. If several calls have one ID, the first is kept.
 
@@ -103,10 +105,6 @@ def _fields(result: Result) -> Fields:
     if isinstance(result, ServiceError):
         return {ERROR: type(result).__name__}
     return {"status": result.status_name, "receipt": result.receipt, "duplicate": result.duplicate}
-
-
-_OPERATOR_LACKS_MONEY = PaymentStatus.OPERATOR_HAS_NOT_THE_MONEY.name.lower()
-Outcomes = list[payments_pb2.Outcome | bytes | None]
 
 
 class RevokedError(Exception):
@@ -235,7 +233,7 @@ class PaymentProcessor:
                 staged = _merged(staged, [self._as_logged(fast, row, numbers.item(row), proposal) for row in refused])
                 counts = fast.counts(but=refused)
             if staged:
-                legs = Legs.of(applied.replies, np.frombuffer(proposal.transfers, TRANSFER), self._view.history)
+                legs = Legs(applied.replies, np.frombuffer(proposal.transfers, TRANSFER), self._view.history)
         for one in staged:
             outcome = self._outcome(one, applied, legs) if one.record_number >= 0 else refusal(one.refusal)
             outcomes[one.place] = outcome

@@ -43,20 +43,27 @@ from node.service.records.record_type import RecordType, never
 from node.service.records.transaction import Transaction
 from node.storage.books.payments_made import PaymentMade
 
-# The identity check at a large or risky cash-out.
-#
-# The withdrawal is refused, which opens a check for its agent. The agent enters the number of the customer's identity
-# document, and the customer withdraws again. A check reserves and pays nothing, and the second withdrawal meets every
-# other rule anew.
-#
-# The ID number also resets a PIN. So an agent can try one only after the customer's PIN, and only a few times a day.
-
 ID_CHECK_OPEN_NS = 15 * 60 * NS  # for the agent's check, and again for the withdrawal
 WRONG_IDS_IN_A_DAY_MAX = 3  # for one customer, at all agents together
+_SCAM, _REPORTED = RULE_REASON_FIRST + Rule.SCAM_WARNING, RULE_REASON_FIRST + Rule.REPORTED_PAYEE
+_WARNINGS = {_SCAM: payments_pb2.FRAUD_WARNING_SCAM, _REPORTED: payments_pb2.FRAUD_WARNING_REPORTED}
+EXCEEDED = PaymentStatus.COOLING_OFF_LIMIT_EXCEEDED
+OVER_OWN_LIMIT = PaymentStatus.OWN_LIMIT_EXCEEDED
+_AMOUNT = attrgetter("amount_minor")
+_D = FraudDecision
+_STOPS = (_D.HOLD, _D.HOLD_UNSCORED, _D.REFUSE)
+_MILD = (_D.NOT_SCORED, _D.ALLOW, _D.ALLOW_UNSCORED, _D.ALLOW_ANSWERED, _D.CHALLENGE)
 
 
 class IdCheck(JsonRecord, frozen=True):
-    """A customer's latest check. It contains no ID number."""
+    """A customer's latest identity check at a large or risky cash-out. It contains no ID number.
+
+    The withdrawal is refused, which opens a check for its agent. The agent enters the number of the customer's identity
+    document, and the customer withdraws again. A check reserves and pays nothing, and the second withdrawal meets every
+    other rule anew.
+
+    The ID number also resets a PIN. So an agent can try one only after the customer's PIN, and only a few times a day.
+    """
 
     agent: int = 0
     until_ns: int = 0
@@ -108,18 +115,13 @@ def compare_id_number(
     return OK
 
 
-# The warning before a payment that looks like a scam, or whose recipient was reported.
-#
-# A warning is a step-up challenge with a reason code. A caller that does not know `Outcome.warning` still shows the
-# question, which asks whether a stranger told the customer to pay.
-
-_SCAM, _REPORTED = RULE_REASON_FIRST + Rule.SCAM_WARNING, RULE_REASON_FIRST + Rule.REPORTED_PAYEE
-_WARNINGS = {_SCAM: payments_pb2.FRAUD_WARNING_SCAM, _REPORTED: payments_pb2.FRAUD_WARNING_REPORTED}
-_STOPS = (FraudDecision.HOLD, FraudDecision.HOLD_UNSCORED, FraudDecision.REFUSE)
-
-
 def warn_of_scam(payment: StagedPayment, proof: Question, *, cites_reports: bool) -> None:
-    """Challenge with a warning, unless the payment is stopped anyway or nobody can answer. A proof is still asked."""
+    """Challenge with a warning, unless the payment is stopped anyway or nobody can answer. A proof is still asked.
+
+    A warning precedes a payment that looks like a scam, or whose recipient was reported. It is a step-up challenge with
+    a reason code. A caller that does not know `Outcome.warning` still shows the question, which asks whether a stranger
+    told the customer to pay.
+    """
     order, risk = payment.order, payment.risk
     if order.signing.answer or order.signing.is_authorised or not order.terms.may_be_asked or risk.decision in _STOPS:
         return
@@ -143,13 +145,6 @@ def keep_earlier_stops(view: LedgerView, payment: StagedPayment, now_ns: int) ->
 
 def warning_in(reasons: Iterable[int]) -> payments_pb2.FraudWarning.ValueType:
     return next((_WARNINGS[one] for one in reasons if one in _WARNINGS), payments_pb2.FRAUD_WARNING_UNSPECIFIED)
-
-
-EXCEEDED = PaymentStatus.COOLING_OFF_LIMIT_EXCEEDED
-OVER_OWN_LIMIT = PaymentStatus.OWN_LIMIT_EXCEEDED
-_AMOUNT = attrgetter("amount_minor")
-_D = FraudDecision
-_MILD = (_D.NOT_SCORED, _D.ALLOW, _D.ALLOW_UNSCORED, _D.ALLOW_ANSWERED, _D.CHALLENGE)
 
 
 def apply(
@@ -181,7 +176,7 @@ def apply(
         if order.signing.is_authorised or not policy.can_prove_after_reset(is_vouched=probability is not None):
             return refused(payment, EXCEEDED)
         if order.signing.answer is not Answer.RIGHT:
-            reasons = (RULE_REASON_FIRST + Rule.COOLING_OFF, *risk.reasons[:2])
+            reasons = (WHILE_COOLING, *risk.reasons[:2])
             payment.risk = replace(risk, decision=_D.CHALLENGE, question=policy.proof.question, reasons=reasons)
     payment.wait_s = found.waits_ns // NS
     if found.warns:

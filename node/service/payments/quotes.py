@@ -1,7 +1,4 @@
-"""Quotes: the payee, the fee and any refusal that can be shown before the PIN is asked for. Nothing is logged.
-
-A typed number is identified as a phone, till, paybill or agent, so that the menu can point out a mix-up early.
-"""
+"""Quotes: the payee, the fee and any refusal that can be shown before the PIN is asked for. Nothing is logged."""
 
 from __future__ import annotations
 
@@ -100,9 +97,7 @@ def _payee_number(view: LedgerView, order: Order, payment: payments_pb2.Payment)
 
 
 def _possible_minor(view: LedgerView, order: Order, status: PaymentStatus, now_ns: int) -> int:
-    """Return the nearest amount that would be accepted, from the agent's float or the tariff, or 0 for other
-    refusals.
-    """
+    """Return the nearest amount that would be accepted, from the agent's float or the tariff, or else 0."""
     if status is PaymentStatus.AGENT_HAS_NOT_ENOUGH_FLOAT:
         return max(view.history.available_minor(order.payer_account), 0)
     if status is not PaymentStatus.AMOUNT_OUTSIDE_TARIFF:
@@ -142,6 +137,7 @@ class FirstQuotes:
 
 
 def identify_number(view: LedgerView, typed: payments_pb2.TypedNumber) -> payments_pb2.NumberIdentity:
+    """Identify a typed number as a phone, till, paybill or agent, so that the menu can point out a mix-up early."""
     parties, ledger = view.parties, view.tariffs.ledger_of(typed.currency)
     msisdn = normalised(typed.number, typed.currency)
     owner = parties.account(ledger, "msisdn", msisdn)

@@ -41,13 +41,12 @@ from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import StoredPayment
 from node.storage.books.payments_made import Step
 
-# A customer's saved billers, in one record for each account. It is written with the first payment to a new biller.
-#
-# The history is not enough, because school fees, for example, are paid only three times a year.
-
 _SAVED = RecordType("saved-billers", NUMBER_KEY, plain_proto(payments_pb2.SavedBillers), author="payments")
 _VERSIONS_LOOKED_AT = 2 * SAVED_BILLERS_MAX  # More than one USSD session can write.
 Biller = payments_pb2.SavedBillers.Biller
+ListKey = tuple[int, int]  # An account and a payment kind.
+REPEATABLE = (PaymentKind.SEND_MONEY, PaymentKind.PAY_TILL, PaymentKind.PAY_BILL, PaymentKind.BUY_AIRTIME)
+_CODES = frozenset(KINDS[kind].code for kind in REPEATABLE)
 
 
 def saved_billers(view: LedgerView, account: int, as_of_ns: int) -> list[Biller]:
@@ -56,7 +55,11 @@ def saved_billers(view: LedgerView, account: int, as_of_ns: int) -> list[Biller]
 
 
 def with_biller_saved(view: LedgerView, order: Order) -> Order:
-    """Return the order with a command that saves its biller. A full list drops its oldest biller."""
+    """Return the order with a command that saves its biller. A full list drops its oldest biller.
+
+    Each account has one record of billers, which is written with the first payment to a new biller. The history is not
+    enough, because school fees, for example, are paid only three times a year.
+    """
     billers, reference = _SAVED.read_or_empty(view.store, order.payer_account).billers, order.reference.decode()
     same = [one for one in billers if _is_biller(one, order.payee_account, reference)]
     if same and _was_paid(view, same[0]):
@@ -92,16 +95,11 @@ def _put_billers(view: LedgerView, account: int, billers: Sequence[Biller]) -> r
     return _SAVED.put(account, kept, request_id=request_id, replaces_version=version)
 
 
-ListKey = tuple[int, int]  # An account and a payment kind.
-REPEATABLE = (PaymentKind.SEND_MONEY, PaymentKind.PAY_TILL, PaymentKind.PAY_BILL, PaymentKind.BUY_AIRTIME)
-_CODES = frozenset(KINDS[kind].code for kind in REPEATABLE)
-
-
 class RecentPayees:
-    def __init__(self, view: LedgerView, account: int, as_of_ns: int, trails: HistoryCache) -> None:
+    def __init__(self, view: LedgerView, account: int, as_of_ns: int, cache: HistoryCache) -> None:
         """An `as_of_ns` of 0 means now."""
         self._view, self._account, self._as_of_ns = view, account, as_of_ns or moment_ns(view)
-        self._trails = HistoryCache() if as_of_ns else trails  # The cache is valid only for the present.
+        self._cache = HistoryCache() if as_of_ns else cache  # The cache is valid only for the present.
         self._voided_since: set[int] = set()  # IDs of the payments voided after `as_of_ns`.
         self._newest = self._newest_then() if as_of_ns else view.store.newest_move(account)[1]
 
@@ -123,9 +121,8 @@ class RecentPayees:
         habits = payments_pb2.Habits(billers=self._billers() if is_all else ())
         lists: dict[int, Any] = {PaymentKind.SEND_MONEY: habits.payees, PaymentKind.PAY_TILL: habits.tills}
         wanted: set[int] = set(REPEATABLE) if is_all else {only}
-        for payment in filter(
-            None, map(self._offered, self._newest_to_each(wanted, HistoryCache() if is_all else self._trails))
-        ):
+        newest = self._newest_to_each(wanted, HistoryCache() if is_all else self._cache)
+        for payment in filter(None, map(self._offered, newest)):
             if is_all and not habits.HasField("last"):
                 habits.last.CopyFrom(payment)
                 wanted.intersection_update(lists)
@@ -142,13 +139,13 @@ class RecentPayees:
         payments = filter(None, (self._view.history.named(one.payment_id) for one in saved))
         return list(filter(None, map(self._offered, payments)))
 
-    def _newest_to_each(self, wanted: set[int], trails: HistoryCache) -> Iterator[StoredPayment]:
+    def _newest_to_each(self, wanted: set[int], cache: HistoryCache) -> Iterator[StoredPayment]:
         """Yield the newest payment to each payee.
 
         Only it counts: a wrong number may be paid twice and reversed once.
         """
         view, seen, key = self._view, {}, (self._account, min(wanted))
-        for debit in trails.shortened(key, view.store.debits(self._account, self._newest, RECENT_WALK_MAX)):
+        for debit in cache.shortened(key, view.store.debits(self._account, self._newest, RECENT_WALK_MAX)):
             if debit.code not in _CODES or debit.payee in seen:
                 continue
             if not any(self._may_be(kind, debit.code, debit.payee) for kind in wanted):
@@ -157,7 +154,7 @@ class RecentPayees:
             if stored is not None and int(stored.record["kind"]) in REPEATABLE:
                 seen[debit.payee] = debit
                 yield stored
-        trails.keep(key, self._newest, list(seen.values()))
+        cache.keep(key, self._newest, list(seen.values()))
 
     def _may_be(self, kind: int, code: int, payee: int) -> bool:
         """Return whether a debit may be of this kind.
@@ -185,9 +182,7 @@ class RecentPayees:
         )
 
     def _stood(self, stored: StoredPayment) -> bool:
-        """Return whether, at `as_of_ns`, the payment was neither refused, stopped, expired nor subject to a
-        reversal.
-        """
+        """Return whether, at `as_of_ns`, the payment was neither refused, stopped, expired nor asked back."""
         past = self._view.history
         end = past.end(stored)
         if end == layout.VOIDED:

@@ -54,9 +54,9 @@ def bill_account(reference: str) -> str:
 
 
 class Repeats:
-    def __init__(self, store: LedgerStore, past: PaymentHistory) -> None:
+    def __init__(self, store: LedgerStore, history: PaymentHistory) -> None:
         self._store = store
-        self._past = past
+        self._history = history
         self._rules_s: dict[int, int] = {}  # Cached by account until any rule changes.
         self._rules_version = -1
 
@@ -68,11 +68,9 @@ class Repeats:
         """Return the duplicate window that a business has set, or 0 if it has none."""
         if account_kind == _CUSTOMER:
             return 0
-        if (
-            self._rules_version != self._store.kind_version(REPEAT_RULE.name)
-            or len(self._rules_s) >= NAMES_REMEMBERED_MAX
-        ):
-            self._rules_s, self._rules_version = {}, self._store.kind_version(REPEAT_RULE.name)
+        version = self._store.kind_version(REPEAT_RULE.name)
+        if self._rules_version != version or len(self._rules_s) >= NAMES_REMEMBERED_MAX:
+            self._rules_s, self._rules_version = {}, version
         if account not in self._rules_s:
             self._rules_s[account] = REPEAT_RULE.read_or_empty(self._store, account)
         return self._rules_s[account]
@@ -117,7 +115,7 @@ class Repeats:
                 return
 
     def _described(self, stored: StoredPayment) -> payments_pb2.EarlierPayment:
-        receipt, waits = receipt_text(self._store, stored), self._past.end(stored) == layout.ACTIVE
+        receipt, waits = receipt_text(self._store, stored), self._history.end(stored) == layout.ACTIVE
         return payments_pb2.EarlierPayment(receipt=receipt, pay_time_ns=stored.timestamp_ns, waits=waits)
 
     def _same(self, order: Order, since_ns: int, known_until_ns: int = 0) -> Iterator[StoredPayment]:
@@ -133,14 +131,14 @@ class Repeats:
         newest = self._index.newest(order.payer_account, order.payee_account, order.amount_minor, since_ns)
         if newest == 0:
             return
-        for transfer in islice(self._history(order, newest), REPEAT_WALK_MAX):
+        for transfer in islice(self._candidates(order, newest), REPEAT_WALK_MAX):
             if transfer.timestamp_ns < first_ns:
                 return
-            stored = self._past.payment_of(transfer) if _is_between(transfer, order) else None
+            stored = self._history.payment_of(transfer) if _is_between(transfer, order) else None
             if stored is not None and self._is_same(stored, order) and self._counts(stored):
                 yield stored
 
-    def _history(self, order: Order, newest: int | None) -> Iterator[StoredTransfer]:
+    def _candidates(self, order: Order, newest: int | None) -> Iterator[StoredTransfer]:
         """Return the transfers of the less active party, starting at the index's hit if it matches."""
         sides = (order.payer_account, order.payee_account)
         account = min(sides, key=lambda one: int(self._store.columns[one, [OUT + COUNT_1H, IN + COUNT_1H]].sum()))
@@ -148,7 +146,7 @@ class Repeats:
             transfer = self._store.transfer_at(newest)
             if _is_between(transfer, order) and not transfer.outcome["status"] and not transfer.outcome["flags"]:
                 return self._store.history(account, newest)
-        return self._past.transfers(account)
+        return self._history.transfers(account)
 
     def _is_same(self, stored: StoredPayment, order: Order) -> bool:
         kind, terms = int(stored.record["kind"]), order.terms
@@ -162,9 +160,9 @@ class Repeats:
 
     def _counts(self, stored: StoredPayment) -> bool:
         """Return whether the payment's money is reserved, or was posted and not fully reversed."""
-        if not self._past.moved(stored):
-            return self._past.end(stored) == layout.ACTIVE
-        return self._past.returned_minor(id_of(stored)) < self._past.received(stored).amount_minor
+        if not self._history.moved(stored):
+            return self._history.end(stored) == layout.ACTIVE
+        return self._history.returned_minor(id_of(stored)) < self._history.received(stored).amount_minor
 
 
 def _is_between(transfer: StoredTransfer, order: Order) -> bool:

@@ -15,11 +15,11 @@ from kibubu.fraud_reports.v1.fraud_reports_pb2 import REPORT_STATE_OPEN, REPORT_
 
 from node.ledger.columns import AccountKind, Column
 from node.payments.fast_path import PAYEE
-from node.payments.kinds import KindTerms, terms_of
+from node.payments.kinds import KindTerms
 from node.protection import REPORTS_COUNT_NS
 from node.service.payments.fast_path.batch import FastBatch
 from node.service.payments.fraud_reports import REGISTER, REGISTER_KEY, REPORT, FraudReport
-from node.service.payments.history import PaymentHistory, reference_text
+from node.service.payments.history import PaymentHistory, reference_text, terms_in
 from node.service.payments.order import Order
 from node.service.payments.parties import OutsideParty, outside_party
 from node.service.payments.payer_history import destination_identity
@@ -117,9 +117,9 @@ class ReportedRecipients:
 
     def _recipients(self, report: FraudReport) -> set[int]:
         """Return the report's keys. A paybill's negated account is added, so that `rows_in` looks at its payments."""
-        keys, past = set(), PaymentHistory(self._store)
-        for stored in map(past.paid_out, filter(None, [past.payment(int(one, 16)) for one in report.payments])):
-            payee, terms = past.received(stored).account, terms_of(*map(int, stored.record[["kind", "signer"]]))
+        keys, history = set(), PaymentHistory(self._store)
+        for stored in map(history.paid_out, filter(None, [history.payment(int(one, 16)) for one in report.payments])):
+            payee, terms = history.received(stored).account, terms_in(stored)
             kind = self._store.columns[payee, Column.KIND]
             if kind != AccountKind.AGENT and payee not in report.spared:
                 keys.add(self._key(terms, payee, outside_party(self._store, stored), reference_text(stored)))

@@ -39,6 +39,8 @@ _IBAN = re.compile(r"[A-Z]{2}[0-9]{2}[0-9A-Z]{11,30}")
 _SHORT_FORM_CHARACTERS_MIN = 8  # with the zeros that pad it
 _WITH_CHECK_DIGITS = "AO BE BF BI BJ CF CG CI CM CV DJ DZ FR GA GQ GW KM MA MC MG ML MR MZ NE PT SN ST TD TG TN"
 _CHARACTERS_AFTER_ACCOUNT = dict.fromkeys(_WITH_CHECK_DIGITS.split(), 2) | {"MU": 6, "SC": 3}
+NAMES_MAX, NAME_BYTES_MAX = 6, 160  # for one payment; the rest of a longer name is not screened
+HELD_S = 50 * 365 * 86_400  # The analysts' queue finds only reservations that have a time-out.
 
 
 class Block(JsonRecord, frozen=True):
@@ -113,21 +115,18 @@ class BlockedParties:
         return bool(marks & number_marks(number, sender_currency) or (name and marks & name_marks(name)))
 
 
-# Keeps the people whom a business's request names, such as the sender of a remittance that the business pays out.
-#
-# Sanctions screening reads them from the change feed. A payment to a blocked person is refused. One from a blocked
-# person is held, and reaches the analysts' queue only when the block is lifted.
-
-NAMES_MAX, NAME_BYTES_MAX = 6, 160  # for one payment; the rest of a longer name is not screened
-HELD_S = 50 * 365 * 86_400  # The analysts' queue finds only reservations that have a time-out.
-
-
 class NamedPerson(Struct, frozen=True):
     name: str
     is_sender: bool
 
 
 class Named(JsonRecord, frozen=True):
+    """The people whom a business's request names, such as the sender of a remittance that the business pays out.
+
+    Sanctions screening reads them from the change feed. A payment to a blocked person is refused. One from a blocked
+    person is held, and reaches the analysts' queue only when the block is lifted.
+    """
+
     account: int  # the payment's customer, or else its payer; this account's key encrypts the names
     amount_minor: int
     currency: str

@@ -12,6 +12,7 @@ from __future__ import annotations
 import heapq
 import logging
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 from kibubu.payments.v1 import payments_pb2
@@ -21,6 +22,7 @@ from node.ledger import layout
 from node.ledger.columns import Column
 from node.ledger.records import TRANSFER, OutcomeFlag, asked_id
 from node.ledger.statuses import PaymentStatus, Status, TransferCode
+from node.ledger.tiers import NS
 from node.payments.plan import pack_stop_end, stop_end_id
 from node.payments.status_categories import gsma_error
 from node.service import sources
@@ -38,6 +40,11 @@ _Response = payments_pb2.StopPaymentResponse
 _NUMBERS = 900  # There are this many three-digit numbers.
 _LEFT_MS_MAX = (1 << 32) - 1
 LOOKED_AT_MAX = 100  # The most open reservations, and the most recent transfers, that are read for one payer.
+_log = logging.getLogger("kibubu.service")
+POLL_S = 0.2
+POSTS_IN_ENTRY_MAX = 500  # Each payment has at most eight legs.
+_Due = tuple[int, int, int, int, bool]  # Monotonic due time, payment ID, legs, refused attempts, and `has_wait`.
+_USED = (int(Status.ID_USED_FOR_ANOTHER_TRANSFER), int(Status.ID_USED_OUTSIDE_THIS_CHAIN))
 
 
 class PartnerStops:
@@ -50,7 +57,7 @@ class PartnerStops:
 class PaymentStops:
     def __init__(self, view: LedgerView) -> None:
         self._store = view.store
-        self._past = view.history
+        self._history = view.history
         self._parties = view.parties
         self._time_ns = view.time_ns
         self._partners = view.cached(PartnerStops)
@@ -60,7 +67,9 @@ class PaymentStops:
         account = self._parties.customer(request.currency, request.payer_msisdn)
         if not account:
             return _response(PaymentStatus.PAYER_NOT_FOUND)
-        stored = self._past.named(request.payment_id) if request.payment_id else self._numbered(account, request.number)
+        stored = (
+            self._history.named(request.payment_id) if request.payment_id else self._numbered(account, request.number)
+        )
         if stored is None:
             return _response(PaymentStatus.ORIGINAL_NOT_FOUND)
         if int(stored.record["payer_account"]) != account:
@@ -76,22 +85,22 @@ class PaymentStops:
         return response
 
     async def _cancel(self, stored: StoredPayment) -> _Response:
-        was_refunded = self._past.end(stored) == layout.VOIDED
+        was_refunded = self._history.end(stored) == layout.VOIDED
         if self._partners.cancel is None or not await self._partners.cancel(stored):
             return _response(PaymentStatus.CANNOT_BE_STOPPED)  # TOO_LATE_TO_STOP would suggest a reversal.
-        end = self._past.ending(stored)
+        end = self._history.ending(stored)
         return _response(PaymentStatus.OK, position=end.position if end is not None else 0, duplicate=was_refunded)
 
     async def _void(self, stored: StoredPayment, admission: Admission) -> _Response:
         payment_id = id_of(stored)
-        tries = self._past.tries(lambda number: stop_end_id(payment_id, number))
-        if self._past.end(stored) == layout.ACTIVE:
+        tries = self._history.tries(lambda number: stop_end_id(payment_id, number))
+        if self._history.end(stored) == layout.ACTIVE:
             packed = pack_stop_end(payment_id, len(stored.legs), stopped=True, number=tries)
             replies = (await admission.submit(transfers=packed)).replies
             if not int(replies["status"][0]):
                 duplicate = bool(int(replies["flags"][0]) & OutcomeFlag.DUPLICATE)
                 return _response(PaymentStatus.OK, position=int(replies["position"][0]), duplicate=duplicate)
-        end = self._past.end(stored)
+        end = self._history.end(stored)
         if end == layout.ACTIVE:
             raise NotAppliedError("the ledger refused the stop; try again")  # The next attempt gets another ID.
         if end == layout.POSTED:
@@ -106,13 +115,11 @@ class PaymentStops:
 
     def left_ms(self, stored: StoredPayment) -> int:
         """Return the time left to stop the payment, or 0 if it cannot be stopped or is about to be posted."""
-        if not is_stoppable(stored) or self._past.end(stored) != layout.ACTIVE:
+        if not is_stoppable(stored) or self._history.end(stored) != layout.ACTIVE:
             return 0
         if due_ns := waits.due_ns(self._store, stored):
             return min(max(due_ns - self._time_ns(), 0) // 1_000_000, _LEFT_MS_MAX)
-        stop_ns = int(stored.record["stop_s"]) * 1_000_000_000
-        left_ns = stored.timestamp_ns + stop_ns - self._time_ns()
-        return min(max(left_ns, 0), stop_ns) // 1_000_000  # The log's clock may be ahead of this node's.
+        return _window_left_ns(stored.record, stored.timestamp_ns, self._time_ns()) // 1_000_000
 
     def described(self, stored: StoredPayment) -> payments_pb2.Stoppable:
         record, payment_id, party = stored.record, id_of(stored), outside_party(self._store, stored)
@@ -136,7 +143,7 @@ class PaymentStops:
             if int(transfer.record["code"]) in (TransferCode.STOP_END, TransferCode.PROVIDER_END):
                 payment_id = payment_id_of(transfer)
                 if number_of(payment_id) == number:
-                    return self._past.payment(payment_id)
+                    return self._history.payment(payment_id)
         return None
 
     def _waiting(self, account: int) -> list[StoredPayment]:
@@ -145,12 +152,17 @@ class PaymentStops:
         references = self._store.waiting_references((TransferCode.PRINCIPAL,), debit_account=account, timed=False)
         for reference in references[: -LOOKED_AT_MAX - 1 : -1]:
             transfer = self._store.transfer_at(reference)
-            stored = self._past.payment(payment_id_of(transfer))
+            stored = self._history.payment(payment_id_of(transfer))
             if stored is not None and is_stoppable(stored):
                 found.append(stored)
             if len(found) == STOPPABLE_SHOWN_MAX:
                 break
         return found
+
+
+def _window_left_ns(record: Any, sent_ns: int, now_ns: int) -> int:
+    stop_ns = int(record["stop_s"]) * NS
+    return min(max(sent_ns + stop_ns - now_ns, 0), stop_ns)  # The log's clock may be ahead of this node's.
 
 
 def is_stoppable(stored: StoredPayment) -> bool:
@@ -181,47 +193,37 @@ def _response(status: PaymentStatus, *, position: int = 0, duplicate: bool = Fal
     )  # fmt: skip
 
 
-# The leader's job that posts each reserved send when its stop window has ended.
-#
-# It works from the replicated state alone, so after a failover a send may be posted late, but never twice or not at
-# all. The IDs of a post are derived from the payment's ID (plan.pack_stop_end). If they are taken, the next ones are
-# tried for as long as the send is reserved.
-#
-# The window runs on the monotonic clock from when this leader saw the send. The log's timestamp only says how much of
-# it had passed by then. So a former leader whose clock was an hour ahead does not delay a send by an hour.
-
-_log = logging.getLogger("kibubu.service")
-POLL_S = 0.2
-POSTS_IN_ENTRY_MAX = 500  # Each payment has at most eight legs.
-_Due = tuple[int, int, int, int, bool]  # Monotonic due time, payment ID, legs, refused attempts, and `has_wait`.
-_USED = (int(Status.ID_USED_FOR_ANOTHER_TRANSFER), int(Status.ID_USED_OUTSIDE_THIS_CHAIN))
-
-
+@dataclass(eq=False)
 class StopWindowJob:
-    def __init__(
-        self,
-        consensus: Consensus,
-        store: LedgerStore,
-        admission: Admission,
-        time_ns: Callable[[], int] = sources.time_ns,
-        monotonic_ns: Callable[[], int] = sources.monotonic_ns,
-    ) -> None:
-        self._consensus = consensus
-        self._log = LogFollower(store, (TransferCode.PRINCIPAL,), lambda payments: payments["stop_s"] > 0, timed=False)
-        self._store, self._past = store, PaymentHistory(store)
-        self._admission = admission
-        self._time_ns = time_ns
-        self._monotonic_ns = monotonic_ns
+    """The leader's job that posts each reserved send when its stop window has ended.
+
+    It works from the replicated state alone, so after a failover a send may be posted late, but never twice or not at
+    all. The IDs of a post are derived from the payment's ID (plan.pack_stop_end). If they are taken, the next ones are
+    tried for as long as the send is reserved.
+
+    The window runs on the monotonic clock from when this leader saw the send. The log's timestamp only says how much of
+    it had passed by then. So a former leader whose clock was an hour ahead does not delay a send by an hour.
+    """
+
+    consensus: Consensus
+    store: LedgerStore
+    admission: Admission
+    time_ns: Callable[[], int] = sources.time_ns
+    monotonic_ns: Callable[[], int] = sources.monotonic_ns
+
+    def __post_init__(self) -> None:
+        self._log = LogFollower(self.store, (TransferCode.PRINCIPAL,), lambda sends: sends["stop_s"] > 0, timed=False)
+        self._history = PaymentHistory(self.store)
         self._due: list[_Due] = []  # A heap.
 
     async def poll(self) -> int:
         """Post the sends that are due, and return how many were posted."""
-        if not self._consensus.status().ready:
+        if not self.consensus.status().ready:
             self._log.forget()
             self._due.clear()
             return 0
         for sent in await self._log.poll():
-            due_ns = self._due_ns(sent.timestamp_ns, sent.record)
+            due_ns = _window_left_ns(sent.record, sent.timestamp_ns, self.time_ns()) + self.monotonic_ns()
             heapq.heappush(self._due, (due_ns, sent.payment_id, int(sent.record["legs"]), 0, sent.has_wait))
         posted = 0
         while due := self._take_due():
@@ -237,7 +239,7 @@ class StopWindowJob:
         return posted
 
     def _take_due(self) -> list[_Due]:
-        now_ns = self._monotonic_ns()
+        now_ns = self.monotonic_ns()
         due: list[_Due] = []
         while self._due and self._due[0][0] <= now_ns and len(due) < POSTS_IN_ENTRY_MAX:
             due.append(heapq.heappop(self._due))
@@ -245,7 +247,7 @@ class StopWindowJob:
 
     async def _post(self, due: Sequence[_Due]) -> int:
         packed = [self._chain(*one[1:]) for one in due]
-        statuses = (await self._admission.submit(transfers=b"".join(packed))).replies["status"].tolist()
+        statuses = (await self.admission.submit(transfers=b"".join(packed))).replies["status"].tolist()
         posted = at = 0
         for (when, payment_id, legs, tries, has_wait), chain in zip(due, packed, strict=True):
             leg_statuses = statuses[at : at + len(chain) // TRANSFER.itemsize]
@@ -258,14 +260,9 @@ class StopWindowJob:
 
     def _chain(self, payment_id: int, legs: int, tries: int, has_wait: bool) -> bytes:
         chain = pack_stop_end(payment_id, legs, stopped=False, number=tries)
-        stored = self._past.payment(payment_id) if has_wait else None
-        return chain if stored is None else waits.with_reservation(self._store, chain, stored.transfers, tries)
+        stored = self._history.payment(payment_id) if has_wait else None
+        return chain if stored is None else waits.with_reservation(self.store, chain, stored.transfers, tries)
 
     def _still_waits(self, payment_id: int) -> bool:
-        stored = self._past.payment(payment_id)
-        return stored is not None and self._past.end(stored) == layout.ACTIVE
-
-    def _due_ns(self, sent_ns: int, record: Any) -> int:
-        stop_ns = int(record["stop_s"]) * 1_000_000_000
-        left_ns = sent_ns + stop_ns - self._time_ns()
-        return self._monotonic_ns() + min(max(left_ns, 0), stop_ns)
+        stored = self._history.payment(payment_id)
+        return stored is not None and self._history.end(stored) == layout.ACTIVE

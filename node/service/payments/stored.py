@@ -58,10 +58,9 @@ _VOID = int(TransferFlag.VOID)
 class StoredPayments:
     def __init__(self, view: LedgerView) -> None:
         self._store = view.store
-        self._past = view.history
+        self._history = view.history
         self._parties = view.parties
         self._tariffs = view.tariffs
-        self._repeats = view.repeats
         self._stops = PaymentStops(view)
         self._view = view
 
@@ -96,14 +95,14 @@ class StoredPayments:
         """
         has_shown_pin = order.terms.signer is Signer.PAYER and not order.signing.answer
         if outcome.status == REPEATED:
-            self._repeats.add_earlier(outcome, order)
+            self._view.repeats.add_earlier(outcome, order)
         elif outcome.status == protection.EXCEEDED:
             protection.add_allowance(self._view, outcome, order)
         elif outcome.status == protection.OVER_OWN_LIMIT:
             protection.add_own_limit(self._view, outcome, order)
         elif outcome.status == PaymentStatus.INSUFFICIENT_FUNDS and has_shown_pin:
             source = order.payee_account if order.terms.moves_to_payer else order.payer_account
-            outcome.payer_has_minor = max(self._past.available_minor(source), 0)
+            outcome.payer_has_minor = max(self._history.available_minor(source), 0)
             waits.add_waiting(self._store, source, outcome.waiting)
 
     def outcome_in(self, stored: StoredPayment) -> payments_pb2.Outcome:
@@ -122,7 +121,7 @@ class StoredPayments:
             decision=int(record["decision"]),
             score_ppm=int(record["score_ppm"]),
             model_version=model_name(int(record["model_version"])),
-            pin_tries_left=self._tries_left(signer_account),
+            pin_tries_left=max(0, PIN_TRIES_MAX - self._store.columns.item(signer_account, Column.PIN_TRIES)),
         )
         if len(stored.legs):
             if terms.agent is not Agent.NEITHER:  # A reversal's commission leg goes back to the operator.
@@ -137,7 +136,7 @@ class StoredPayments:
                 outside.add_to(outcome)
         status = REPEATED if int(record["status"]) == RECORDED_AS else PaymentStatus(int(record["status"]))
         judge_by_legs(
-            outcome, status, Legs.of(stored.legs, stored.transfers, self._past),
+            outcome, status, Legs(stored.legs, stored.transfers, self._history),
             slice(0, len(stored.legs)), terms, payer_account, signer_account,
         )  # fmt: skip
         self.correct_already_paid(outcome, id_of(stored))
@@ -155,17 +154,14 @@ class StoredPayments:
         stored = self._store.lookup_payment(payment_id) if outcome.status in _SOMEBODY_WAS_PAID else None
         if stored is None:
             return
-        first = self._past.who_was_first(stored)
-        if first is not None and not self._past.succeeded(first, _SOMEBODY_WAS_PAID[PaymentStatus(outcome.status)]):
+        first = self._history.who_was_first(stored)
+        if first is not None and not self._history.succeeded(first, _SOMEBODY_WAS_PAID[PaymentStatus(outcome.status)]):
             status = PaymentStatus.REFUSED_BY_LEDGER  # Both were refused, so it can be tried again.
         elif outcome.transfer_status in _WENT_BACK or (first is not None and int(first.record["flags"]) & _VOID):
             status = PaymentStatus.VOUCHER_EXPIRED
         else:
             return
         outcome.MergeFrom(refusal(status))
-
-    def _tries_left(self, account: int) -> int:
-        return max(0, PIN_TRIES_MAX - self._store.columns.item(account, Column.PIN_TRIES))
 
     def lookup(self, payment_id: int) -> payments_pb2.LookupPaymentResponse:
         stored = self._store.lookup_payment(payment_id)
@@ -217,7 +213,7 @@ class StoredPayments:
         outcome = self.outcome_in(stored)
         payment.payee_currency = outcome.payee_currency
         return payments_pb2.LookupPaymentResponse(
-            found=True, payment=payment, outcome=outcome, end=_ENDS[self._past.end(stored)],
+            found=True, payment=payment, outcome=outcome, end=_ENDS[self._history.end(stored)],
             stop_left_ms=self._stops.left_ms(stored),
         )  # fmt: skip
 

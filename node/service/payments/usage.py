@@ -49,12 +49,9 @@ def usage_of(row: Any, tiers: Tiers, now_ns: int) -> ledger_pb2.Usage | None:
 def add_limit(
     response: payments_pb2.Outcome | payments_pb2.QuotePaymentResponse, row: Any, tiers: Tiers, now_ns: int
 ) -> None:
-    """If a KYC limit of the payer refused the payment, add that limit and what the payer (`row`) can still pay
-    today.
-    """
+    """If a KYC limit of the payer (`row`) refused the payment, add that limit and what is left for today."""
     limit = _LIMITS.get(response.status)
-    used = usage_of(row, tiers, now_ns) if limit is not None else None
-    if limit is None or used is None:
+    if limit is None or (used := usage_of(row, tiers, now_ns)) is None:
         return
     if used.left_today_minor >= 0:
         response.payer_left_today_minor = used.left_today_minor

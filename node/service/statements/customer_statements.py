@@ -25,11 +25,17 @@ from node.ledger.commands import FORMER, PHONE
 from node.ledger.records import Records, TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind, TransferCode
 from node.payments.document_rules import check_only_key, parse_toml
-from node.payments.kinds import KindTerms, terms_of
 from node.service.accounts.sub_accounts import owner_of
 from node.service.limits import STATEMENT_ISSUER_CHARACTERS_MAX
 from node.service.payments import waits
-from node.service.payments.history import PaymentHistory, payment_id_of, receipt_text, reference_as_id, whole_reference
+from node.service.payments.history import (
+    PaymentHistory,
+    payment_id_of,
+    receipt_text,
+    reference_as_id,
+    terms_in,
+    whole_reference,
+)
 from node.service.payments.manual_debits import ManualReceipts
 from node.service.payments.named_taxes import tax_name
 from node.service.payments.parties import OutsideParty, outside_party
@@ -40,6 +46,30 @@ from node.service.statements.periods import page_start
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
 
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
+STYLE_KIND, STYLE_KEY = "statements", "all"
+NUMBER_KEYS: dict[int, str] = {
+    AccountKind.CUSTOMER: PHONE, AccountKind.AGENT: "agent", AccountKind.TILL: "till", AccountKind.PAYBILL: "paybill",
+}  # fmt: skip
+"""The handle by which the public knows an account. Accounts of all other kinds are the operator's own."""
+WORDS: dict[int, tuple[str, str]] = {  # for the payer and for the payee; products add their kinds
+    PaymentKind.SEND_MONEY: ("Money sent", "Money received"),
+    PaymentKind.PAY_TILL: ("Goods paid", "Payment for goods"),
+    PaymentKind.PAY_BILL: ("Bill paid", "Payment of a bill"),
+    PaymentKind.BUY_AIRTIME: ("Airtime bought", "Airtime sold"),
+    PaymentKind.CASH_IN: ("Customer's deposit", "Cash deposited"),
+    PaymentKind.CASH_OUT: ("Cash withdrawn", "Customer's withdrawal"),
+    PaymentKind.AGENT_FLOAT: ("Float sent", "Float received"),
+    PaymentKind.MERCHANT_PAYOUT: ("Pay-out sent", "Pay-out received"),
+}
+TRANSFER_WORDS: dict[int, tuple[str, str]] = {  # for transfers without a payment, by code; products add theirs
+    TransferCode.ISSUE: ("Money taken out", "Money paid in"),
+}
+_OF_TRANSFER = "Transfer out", "Transfer in"
+_FEE_CODES = frozenset({
+    TransferCode.FEE, TransferCode.EXCISE_DUTY, TransferCode.PAYEE_FEE, TransferCode.FEE_RETURNED,
+    TransferCode.EXCISE_RETURNED,
+})  # fmt: skip
+_NOT_MOVED = int(TransferFlag.PENDING | TransferFlag.VOID)
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,9 +128,6 @@ def _is_leg_of(payment: StoredPayment, transfer: StoredTransfer) -> bool:
     return transfer.position == payment.position and 0 <= number < len(payment.transfers)
 
 
-STYLE_KIND, STYLE_KEY = "statements", "all"
-
-
 class StatementStyle(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The issuer's name and the masking options. Only individuals are masked, as businesses' details are public."""
 
@@ -129,12 +156,6 @@ def check_style_document(key: str, body: bytes) -> str:
 
 def style_in_force(store: LedgerStore) -> InForce[StatementStyle]:
     return InForce(store, STYLE_KIND, STYLE_KEY, lambda one: style_of(one.body), StatementStyle())
-
-
-NUMBER_KEYS: dict[int, str] = {
-    AccountKind.CUSTOMER: PHONE, AccountKind.AGENT: "agent", AccountKind.TILL: "till", AccountKind.PAYBILL: "paybill",
-}  # fmt: skip
-"""The handle by which the public knows an account. Accounts of all other kinds are the operator's own."""
 
 
 class Party(NamedTuple):
@@ -177,9 +198,7 @@ class Names:
     def phone(self, msisdn: str, *, shorten: bool = False) -> str:
         """Format a phone number in national form, such as 0712000002, or masked, such as 07*****002."""
         number = national(msisdn, self._currency)
-        if not number or not (shorten or self._style.shorten_numbers):
-            return number
-        return masked(number)
+        return masked(number) if number and (shorten or self._style.shorten_numbers) else number
 
 
 def _with_initials(name: str) -> str:
@@ -188,36 +207,15 @@ def _with_initials(name: str) -> str:
     return " ".join([*names[:1], *(f"{one[0]}." for one in names[1:])])
 
 
-# Combines a payment's legs in one account into a statement line, with its counterparty and its amounts.
-#
-# A line includes no narrative except a tax's name, because narratives contain the names of makers and analysts.
-
-WORDS: dict[int, tuple[str, str]] = {  # for the payer and for the payee; products add their kinds
-    PaymentKind.SEND_MONEY: ("Money sent", "Money received"),
-    PaymentKind.PAY_TILL: ("Goods paid", "Payment for goods"),
-    PaymentKind.PAY_BILL: ("Bill paid", "Payment of a bill"),
-    PaymentKind.BUY_AIRTIME: ("Airtime bought", "Airtime sold"),
-    PaymentKind.CASH_IN: ("Customer's deposit", "Cash deposited"),
-    PaymentKind.CASH_OUT: ("Cash withdrawn", "Customer's withdrawal"),
-    PaymentKind.AGENT_FLOAT: ("Float sent", "Float received"),
-    PaymentKind.MERCHANT_PAYOUT: ("Pay-out sent", "Pay-out received"),
-}
-TRANSFER_WORDS: dict[int, tuple[str, str]] = {  # for transfers without a payment, by code; products add theirs
-    TransferCode.ISSUE: ("Money taken out", "Money paid in"),
-}
-_OF_TRANSFER = "Transfer out", "Transfer in"
-_FEE_CODES = frozenset({
-    TransferCode.FEE, TransferCode.EXCISE_DUTY, TransferCode.PAYEE_FEE, TransferCode.FEE_RETURNED,
-    TransferCode.EXCISE_RETURNED,
-})  # fmt: skip
-_NOT_MOVED = int(TransferFlag.PENDING | TransferFlag.VOID)
-
-
 class Lines:
-    """Builds the statement lines of one account as of `to_ns`, or as of now if that is 0."""
+    """Builds the statement lines of one account as of `to_ns`, or as of now if that is 0.
+
+    A line combines a payment's legs in the account, with its counterparty and its amounts. It includes no narrative
+    except a tax's name, because narratives contain the names of makers and analysts.
+    """
 
     def __init__(self, store: LedgerStore, names: Names, account: int, to_ns: int) -> None:
-        self._store, self._past, self._names = store, PaymentHistory(store), names
+        self._store, self._history, self._names = store, PaymentHistory(store), names
         self._account, self._to_ns, self._manual = account, to_ns, ManualReceipts(store)
 
     def of(self, moves: Sequence[Move], *, is_posted: bool = False) -> StatementLine | None:
@@ -265,8 +263,9 @@ class Lines:
                 if move.code != TransferCode.PAYEE_FEE or gain_minor > 0:  # The payer only passes on the payee's taxes.
                     self._add_tax(line, move.leg.record, -gain_minor)
             elif gain_minor > 0:
-                line.in_minor += gain_minor + _payees_share_minor(move)
-                line.fee_minor += (share_minor := _payees_share_minor(move))
+                share_minor = _payees_share_minor(move)
+                line.in_minor += gain_minor + share_minor
+                line.fee_minor += share_minor
                 for leg in move.payment.transfers if share_minor and move.payment is not None else ():
                     if int(leg["code"]) == TransferCode.PAYEE_FEE:
                         self._add_tax(line, leg, int(leg["amount_minor"]))
@@ -291,14 +290,14 @@ class Lines:
             line.kind, line.receipt = int(payment.record["kind"]), receipt_text(self._store, payment)
             line.reference = self._reference(payment)
             words = WORDS.get(line.kind, _OF_TRANSFER)
-            other = self._payee(payment) if pays != _terms(payment).moves_to_payer else self._payer(payment)
+            other = self._payee(payment) if pays != terms_in(payment).moves_to_payer else self._payer(payment)
             if (outside := outside_party(self._store, payment)) is not None and outside.is_payer != pays:
                 line.reference, other = outside.note, self._names.of_outsider(outside)
         line.description = words[0 if pays else 1]
         line.other_name, line.other_number, line.other_number_is_former = other
 
     def _payee(self, payment: StoredPayment) -> Party:
-        terms = _terms(payment)
+        terms = terms_in(payment)
         if terms.ends_abroad:
             return self._names.of_account(int(payment.transfers["credit_account"][-1]))
         if terms.reference_is_payee:
@@ -306,18 +305,18 @@ class Lines:
         return self._names.of_account(int(payment.record["payee_account"]))
 
     def _payer(self, payment: StoredPayment) -> Party:
-        source = self._past.paid_by(payment)
-        if source is not payment and _terms(payment).hands_over_at_once:
+        source = self._history.paid_by(payment)
+        if source is not payment and terms_in(payment).hands_over_at_once:
             return self._payee(source)  # An agent meets the voucher's recipient, never its sender.
         return self._names.of_account(int(source.record["payer_account"]))
 
     def _reference(self, payment: StoredPayment) -> str:
-        terms = _terms(payment)
+        terms = terms_in(payment)
         if terms.reference_is_payment:
-            original = self._past.named(reference_as_id(payment.record["reference"]))
+            original = self._history.named(reference_as_id(payment.record["reference"]))
             if original is None:
                 return ""
-            sent = self._past.paid_by(original)  # A voucher's sender knows it by the receipt for sending it.
+            sent = self._history.paid_by(original)  # A voucher's sender knows it by the receipt for sending it.
             return receipt_text(self._store, sent if int(sent.record["payer_account"]) == self._account else original)
         return "" if terms.reference_is_payee else whole_reference(self._store, payment)
 
@@ -332,10 +331,6 @@ def _payees_share_minor(move: Move) -> int:
     if move.code == TransferCode.REVERSAL:  # The rest of its amount comes from savings.
         return 0
     return int(move.payment.record["amount_minor"]) - int(move.leg.record["amount_minor"])
-
-
-def _terms(payment: StoredPayment) -> KindTerms:
-    return terms_of(int(payment.record["kind"]), int(payment.record["signer"]))
 
 
 def customer_page(

@@ -7,11 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import cache, partial
 
 from kibubu.ledger.v1 import ledger_pb2
 
 from node.ledger.records import OFFSET_BITS, reference_of
-from node.service.payments.history import receipt_text
+from node.service.payments.history import payment_id_of, receipt_text
 from node.service.payments.manual_debits import ManualReceipts
 from node.storage.books.history_start import newest_move_before
 from node.storage.books.ledger_store import LedgerStore, StoredTransfer
@@ -34,13 +35,15 @@ def statement_page(
 
     Raises UnknownReferenceError if `before` is not one of the account's transfers.
     """
-    page, receipts = StatementPage(), Receipts(store)
+    page, manual = StatementPage(), ManualReceipts(store)
+    of_payment = cache(partial(_receipt_and_kind, store))
     for stored in store.history(account, page_start(store, account, before, to_ns)):
         if stored.timestamp_ns < from_ns:
             break
         if not to_ns or stored.timestamp_ns < to_ns:
             page.transfers.append(stored)
-            receipt, kind = receipts.with_kind(stored)
+            of_debit = manual.of(stored)
+            receipt, kind = (of_debit, 0) if of_debit else of_payment(payment_id_of(stored))
             page.receipts.append(receipt)
             page.payment_kinds.append(kind)
         if len(page.transfers) == size or is_over():
@@ -56,22 +59,9 @@ def page_start(store: LedgerStore, account: int, before: int, to_ns: int) -> int
     return newest_move_before(store, account, to_ns).reference if to_ns else store.newest_move(account)[1]
 
 
-class Receipts:
-    """Finds the receipt code of the payment that a transfer belongs to, or "" if it belongs to no payment."""
-
-    def __init__(self, store: LedgerStore) -> None:
-        self._store = store
-        self._known = {0: ("", 0)}
-        self._manual = ManualReceipts(store)
-
-    def with_kind(self, stored: StoredTransfer) -> tuple[str, int]:
-        if receipt := self._manual.of(stored):
-            return receipt, 0
-        group = int(stored.record["group_id_hi"]) << 64 | int(stored.record["group_id_lo"])
-        if group not in self._known:
-            paid = self._store.lookup_payment(group)
-            self._known[group] = (receipt_text(self._store, paid), int(paid.record["kind"])) if paid else ("", 0)
-        return self._known[group]
+def _receipt_and_kind(store: LedgerStore, payment_id: int) -> tuple[str, int]:
+    paid = store.lookup_payment(payment_id) if payment_id else None
+    return (receipt_text(store, paid), int(paid.record["kind"])) if paid else ("", 0)
 
 
 def balance_at(

@@ -78,8 +78,7 @@ def first_page(
     A non-zero `from_ns` adds the turnover since then. An empty `ledgers` means all ledgers.
     """
     position, now = store.posted_now()
-    if ledgers:
-        now = now[np.isin(now[:, 0], ledgers)]
+    now = _of_ledgers(now, ledgers)
     end = store.stored_up_to(store.position_at(to_ns) - 1) if to_ns else position
     start = store.stored_up_to(store.position_at(from_ns) - 1) if from_ns else -1
     balance, span, parts = [_NOTHING], [_NOTHING], []
@@ -99,8 +98,7 @@ def _known_days(store: LedgerStore, offset_s: int, ledgers: Sequence[int]) -> It
     """Yield each closed day's last position and cumulative totals, newest first, and finally the empty ledger."""
     with store.database.snapshot() as snapshot:
         for closing in snapshot.closed_days(offset_s):
-            posted = closing.posted
-            yield closing.last_position, posted[np.isin(posted[:, 0], ledgers)] if ledgers else posted
+            yield closing.last_position, _of_ledgers(closing.posted, ledgers)
     yield 0, _NOTHING
 
 
@@ -127,8 +125,7 @@ def next_page(
         sums = by_kind(np.concatenate([postings_of(batch, store.first_seen) for batch in batches]), store.columns)
         if part.offset_s is not None:
             sums = sums[is_of(sums[:, 0], part.offset_s)]
-        if ledgers:
-            sums = sums[np.isin(sums[:, 0], ledgers)]
+        sums = _of_ledgers(sums, ledgers)
         balance.append(_times(sums, part.in_balance))
         span.append(_times(sums, part.in_span))
         if batches[-1].position < part.last:
@@ -136,6 +133,10 @@ def next_page(
         if is_over():
             break
     return _response(added_up(*balance), added_up(*span), left, store.applied_position)
+
+
+def _of_ledgers(sums: Int64s, ledgers: Sequence[int]) -> Int64s:
+    return sums[np.isin(sums[:, 0], ledgers)] if ledgers else sums
 
 
 def _times(sums: Int64s, factor: int) -> Int64s:

@@ -97,11 +97,8 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
         parties, posting = self._view.parties, Posting()
         bands, version, minimum_minor, stop_s = c.FREE, 0, 1, 0
         if terms.is_priced:
-            bands, version, prices = (
-                self._known.of(tariff, terms.kind, bearer),
-                tariff.version,
-                tariff.tables[terms.kind],
-            )
+            prices = tariff.tables[terms.kind]
+            bands, version = self._known.of(tariff, terms.kind, bearer), tariff.version
             minimum_minor, stop_s = prices.minimum_minor, 0 if terms.only_in_batch else prices.stop_s
         if not len(bands) or (terms.kind in tariff.commissions and terms.kind is not _K.CASH_OUT):
             return None  # The fast path pays a commission to the payee, which is right only for withdrawals.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 
 import numpy as np
 from kibubu.payments.v1 import payments_pb2
@@ -51,6 +52,7 @@ def find_parties(
     return None if table is None else (table, payer, payee, payer_account, payee_account)
 
 
+@dataclass(eq=False)
 class FastValidator:
     """Builds a FastBatch from requests or bulk rows.
 
@@ -58,15 +60,11 @@ class FastValidator:
     with them (`needs_notes`). So do the unscored payments of accounts on the fraud lists (`blocked`).
     """
 
-    def __init__(
-        self,
-        view: LedgerView,
-        may_ask: Callable[[int], bool],
-        needs_notes: Callable[[int], bool],
-        blocked: Callable[[int], set[int]],
-    ) -> None:
-        self._view, self._may_ask, self._needs_notes = view, may_ask, needs_notes
-        self._bands, self._blocked = FeeBands(), blocked
+    view: LedgerView
+    may_ask: Callable[[int], bool]
+    needs_notes: Callable[[int], bool]
+    blocked: Callable[[int], set[int]]
+    _bands: FeeBands = field(default_factory=FeeBands, init=False)
 
     def read(
         self, requests: Sequence[Incoming], *, only_ids: bool
@@ -77,7 +75,7 @@ class FastValidator:
         each request that passed.
         """
         ids = [int.from_bytes(raw) if len(raw := payment.payment_id) == _ID_BYTES else 0 for _, payment in requests]
-        used = dict(zip(ids, self._view.store.payment_references(ids), strict=True))
+        used = dict(zip(ids, self.view.store.payment_references(ids), strict=True))
         if only_ids:
             return ids, used, None, {}
         tables = self.tables()
@@ -88,14 +86,14 @@ class FastValidator:
         return ids, used, batch, {indexes[row]: row for row in passed}
 
     def tables(self) -> KindTables:
-        return KindTables(self._view, self._bands)
+        return KindTables(self.view, self._bands)
 
     def _pack(
         self, requests: Sequence[Incoming], new_ids: Sequence[int], tables: KindTables
     ) -> tuple[list[bytes], list[int], list[str]]:
         """Do the work of stages/intake.py and plain_orders.py, in one loop because each call costs every payment."""
-        parties = self._view.parties
-        name_of, pack, probed = parties.name_of, c.ROW.pack, self._view.cap_probes.forgiven_ns
+        parties = self.view.parties
+        name_of, pack, probed = parties.name_of, c.ROW.pack, self.view.cap_probes.forgiven_ns
         packed, indexes, names = [], [], []
         for at, ((request, payment), payment_id) in enumerate(zip(requests, new_ids, strict=True)):
             pin = request.pin.encode()
@@ -107,7 +105,7 @@ class FastValidator:
             if payment.quoted_payee_account not in (0, payee_account) or (payer_account, payee_account) in probed:
                 continue
             terms, kind, currency, reference = table.terms, payment.kind, payment.currency, payment.reference
-            if terms.kind in BEARER_IS_CHOSEN and (payment.save_biller or self._needs_notes(payee_account)):
+            if terms.kind in BEARER_IS_CHOSEN and (payment.save_biller or self.needs_notes(payee_account)):
                 continue
             amount_minor, is_top_up = payment.amount_minor, terms.reference_is_payee
             packed.append(
@@ -133,14 +131,14 @@ class FastValidator:
         """Return a batch of all the packed rows, and the indexes of the rows that are priced and break no rule."""
         rows = np.frombuffer(bytearray(b"".join(packed)), np.int64).reshape(-1, c.ROW_WORDS)
         numbers = rows[:, c.PAYER : c.PAYEE + 1].T.flatten()
-        accounts = self._view.store.columns[numbers]
+        accounts = self.view.store.columns[numbers]
         passes, fundings = tables.validate(rows, words := tables.words(), accounts, requests)
         batch = FastBatch(rows, words, tables.in_order, names, requests, fundings)
-        if batch.has_unscored and (blocked := self._blocked(tables.now_ns)):
+        if batch.has_unscored and (blocked := self.blocked(tables.now_ns)):
             is_clear = [blocked.isdisjoint(pair) for pair in rows[:, c.PAYER : c.PAYEE + 1].tolist()]
             passes *= batch.is_scored | is_clear
         if not batch.is_bulk:
-            passes *= are_right(self._view.key_ring.all, numbers[: len(rows)], rows[:, c.PIN].copy(), accounts)
+            passes *= are_right(self.view.key_ring.all, numbers[: len(rows)], rows[:, c.PIN].copy(), accounts)
         for row in np.flatnonzero(accounts[len(rows) :, Column.KIND] != AccountKind.CUSTOMER).tolist():
-            passes[row] = passes[row] and not self._may_ask(rows.item(row, c.PAYEE))
+            passes[row] = passes[row] and not self.may_ask(rows.item(row, c.PAYEE))
         return batch, np.flatnonzero(passes).tolist()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from functools import lru_cache
 
 from kibubu.payments.v1 import payments_pb2
@@ -11,6 +10,7 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu_client.currencies import BY_NUMBER
 from node.ledger.records import OutcomeFlag, Records
 from node.ledger.statuses import PaymentKind, PaymentStatus, Status, TransferCode
+from node.ledger.tiers import NS
 from node.payments.challenges import ANSWER_S
 from node.payments.kinds import KindTerms, Signer
 from node.payments.limits import BY_TRANSFER_STATUS
@@ -43,29 +43,15 @@ _OF_SHUT_ACCOUNT = {
 _DUPLICATE = int(OutcomeFlag.DUPLICATE)
 
 
-@dataclass(frozen=True, slots=True)
 class Legs:
     """Transfers and the ledger's replies. The fields that most payments need are converted from NumPy once."""
 
-    statuses: list[int]
-    flags: list[int]
-    debit_balances_minor: list[int]
-    debit_available_minor: list[int]
-    replies: Records
-    transfers: Records
-    history: PaymentHistory
-
-    @classmethod
-    def of(cls, replies: Records, transfers: Records, history: PaymentHistory) -> Legs:
-        return cls(
-            replies["status"].tolist(),
-            replies["flags"].tolist(),
-            replies["debit_balance_minor"].tolist(),
-            replies["debit_available_minor"].tolist(),
-            replies,
-            transfers,
-            history,
-        )
+    def __init__(self, replies: Records, transfers: Records, history: PaymentHistory) -> None:
+        self.replies, self.transfers, self.history = replies, transfers, history
+        self.statuses: list[int] = replies["status"].tolist()
+        self.flags: list[int] = replies["flags"].tolist()
+        self.debit_balances_minor: list[int] = replies["debit_balance_minor"].tolist()
+        self.debit_available_minor: list[int] = replies["debit_available_minor"].tolist()
 
 
 def refusal(status: PaymentStatus) -> payments_pb2.Outcome:
@@ -112,7 +98,7 @@ def add_question(outcome: payments_pb2.Outcome, question: int, reasons: Iterable
     if question and outcome.status == PaymentStatus.PAYMENT_CHALLENGED:
         outcome.question = payments_pb2.Question.ValueType(question)
         outcome.warning = warning_in(reasons)
-        outcome.answer_by_time_ns = outcome.timestamp_ns + ANSWER_S * 1_000_000_000
+        outcome.answer_by_time_ns = outcome.timestamp_ns + ANSWER_S * NS
 
 
 def add_receipt(outcome: payments_pb2.Outcome, receipts: Receipts, offset: int, ledger: int) -> None:
@@ -132,7 +118,7 @@ def add_details(outcome: payments_pb2.Outcome, order: Order) -> None:
         return
     outcome.voucher_secret = secret
     if waits_s:
-        outcome.expire_time_ns = outcome.timestamp_ns + waits_s * 1_000_000_000
+        outcome.expire_time_ns = outcome.timestamp_ns + waits_s * NS
     if quote is not None:
         outcome.payee_amount_minor = quote.payee_amount_minor
         outcome.payee_currency = BY_NUMBER[quote.to_ledger].letters
@@ -147,13 +133,13 @@ def add_request_kind(answer: payments_pb2.Outcome | payments_pb2.QuotePaymentRes
 
 def add_stop_time(outcome: payments_pb2.Outcome, stop_s: int) -> None:
     if stop_s and not outcome.gsma_code:
-        outcome.stop_until_ns = outcome.timestamp_ns + stop_s * 1_000_000_000
+        outcome.stop_until_ns = outcome.timestamp_ns + stop_s * NS
 
 
 def add_wait(outcome: payments_pb2.Outcome, wait_s: int) -> None:
     """A recipient's wait starts when the money arrives, which is not known yet for a held payment."""
     if wait_s and not outcome.gsma_code and outcome.status != PaymentStatus.HELD_FOR_REVIEW:
-        outcome.wait_until_ns = (outcome.stop_until_ns or outcome.timestamp_ns) + wait_s * 1_000_000_000
+        outcome.wait_until_ns = (outcome.stop_until_ns or outcome.timestamp_ns) + wait_s * NS
 
 
 def judge_by_legs(
@@ -187,7 +173,7 @@ def _of_broken_leg(legs: Legs, part: slice, broken: int, terms: KindTerms, payer
         ((debit, _),) = legs.history.accounts(legs.transfers[at : at + 1])
         if debit == payer and legs.transfers["code"][at] == terms.code:  # Otherwise it is a third party's account.
             return _OF_SHUT_ACCOUNT[broken]
-    return _refused_by_ledger(broken, terms)
+    return terms.id_is_used if broken in _USED else BY_TRANSFER_STATUS.get(broken, PaymentStatus.REFUSED_BY_LEDGER)
 
 
 def _lacking(legs: Legs, part: slice, terms: KindTerms, payer: int) -> PaymentStatus:
@@ -198,12 +184,6 @@ def _lacking(legs: Legs, part: slice, terms: KindTerms, payer: int) -> PaymentSt
     if is_recovered or legs.history.accounts(legs.transfers[at : at + 1])[0][0] == payer:
         return terms.too_little
     return PaymentStatus.RATE_MISSING if terms.ends_abroad else PaymentStatus.OPERATOR_HAS_NOT_THE_MONEY
-
-
-def _refused_by_ledger(broken: int, terms: KindTerms) -> PaymentStatus:
-    if broken in _USED:
-        return terms.id_is_used
-    return BY_TRANSFER_STATUS.get(broken, PaymentStatus.REFUSED_BY_LEDGER)
 
 
 def _add_signer_balance(outcome: payments_pb2.Outcome, legs: Legs, part: slice, signer: int) -> None:

@@ -1,7 +1,4 @@
-"""Pricing: sets each payment's fee from the tariff in force, and checks it against the fee that was quoted.
-
-An agent's commission is limited, so that a deposit made in pieces earns no more than one deposit.
-"""
+"""Pricing: sets each payment's fee from the tariff in force, and checks it against the fee that was quoted."""
 
 from __future__ import annotations
 
@@ -20,22 +17,23 @@ from node.service.payments.order import NOT_PRICED, OK, Order
 from node.service.payments.rules import StagedPayment
 from node.service.payments.view import LedgerView
 
-# Limits an agent's commission, so that a deposit made in pieces earns no more than one deposit.
-#
-# Splitting would otherwise pay, because the customer is charged only once, on withdrawal. So all deposits by one agent
-# to one account in a local day together earn the commission of the largest. The commission of their sum would not work:
-# a small piece that lifts the sum into the next band would keep its reward after the large piece is reversed.
-#
-# An agent could instead split a deposit over many SIM cards and collect the money by free sends. If the `customers`
-# document sets `pool_deposit_commissions`, the accounts that an agent can create at will count as one account. These
-# are accounts whose ID nobody has seen, and accounts that this agent registered in the last NEW_CUSTOMER_DAYS days.
-
 DEPOSITS_WALK_MAX = 200  # Transfers read from one account's day. Each takes the leader a tenth of a millisecond.
 NEW_CUSTOMER_DAYS = 30
+BEARER_IS_CHOSEN = frozenset({PaymentKind.PAY_BILL, PaymentKind.PAY_TILL})  # The merchant chooses who pays the fee.
 
 
-def paid_as_one(view: LedgerView, order: Order, fee: Fee, tariff: Tariff, now_ns: int) -> Fee:
-    """Return the fee with its commission reduced by what today's earlier deposits have earned."""
+def _with_commission_limited(view: LedgerView, order: Order, fee: Fee, tariff: Tariff, now_ns: int) -> Fee:
+    """Return the fee with its commission reduced by what today's earlier deposits have earned.
+
+    A deposit made in pieces must earn no more than one deposit. Splitting would otherwise pay, because the customer is
+    charged only once, on withdrawal. So all deposits by one agent to one account in a local day together earn the
+    commission of the largest. The commission of their sum would not work: a small piece that lifts the sum into the
+    next band would keep its reward after the large piece is reversed.
+
+    An agent could instead split a deposit over many SIM cards and collect the money by free sends. If the `customers`
+    document sets `pool_deposit_commissions`, the accounts that an agent can create at will count as one account. These
+    are accounts whose ID nobody has seen, and accounts that this agent registered in the last NEW_CUSTOMER_DAYS days.
+    """
     agent, payee, since_ns = order.payer_account, order.payee_account, tariff.clock.midnight_ns(now_ns)
     settings = view.customer_settings[BY_NUMBER[order.ledger].letters]()
     is_pooled = partial(_is_unproven, view, agent, now_ns)
@@ -63,8 +61,8 @@ def _largest_since(
 ) -> int:
     """Return the agent's largest earlier deposit to an account that `counts`, up to the order's own amount.
 
-    A fully reversed deposit is left out. If `walked_account` has more than WALK_MAX transfers, a deposit of the full
-    amount is assumed, because pieces could be hidden behind other transfers.
+    A fully reversed deposit is left out. If `walked_account` has more than DEPOSITS_WALK_MAX transfers, a deposit of
+    the full amount is assumed, because pieces could be hidden behind other transfers.
     """
     largest_minor = 0
     for walked, transfer in enumerate(view.history.transfers(walked_account)):
@@ -78,9 +76,6 @@ def _largest_since(
         if is_larger and view.history.returned_minor(payment_id_of(transfer)) < minor:
             largest_minor = minor
     return min(largest_minor, order.amount_minor)
-
-
-BEARER_IS_CHOSEN = frozenset({PaymentKind.PAY_BILL, PaymentKind.PAY_TILL})  # The merchant chooses who pays the fee.
 
 
 def price_all(view: LedgerView, payments: Sequence[StagedPayment], now_ns: int) -> None:
@@ -108,9 +103,9 @@ def _price(view: LedgerView, payment: StagedPayment, tariff: Tariff | None, now_
     if (fee := tariff.fee(kind, order.amount_minor, bearer)) is None:
         return PaymentStatus.AMOUNT_OUTSIDE_TARIFF
     if fee.commission_minor and order.terms.agent is Agent.PAYER:
-        fee = paid_as_one(view, order, fee, tariff, now_ns)
+        fee = _with_commission_limited(view, order, fee, tariff, now_ns)
     payment.fee = fee
-    if fee.commission_minor and not view.parties.can_pay_agents(order.ledger):
+    if fee.commission_minor and not view.parties.system(order.ledger, "commissions"):
         return PaymentStatus.OPERATOR_ACCOUNT_MISSING
     for tax in fee.taxes + fee.payee_taxes:
         if not view.parties.tax_account(order.ledger, tax.account):

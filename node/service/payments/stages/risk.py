@@ -140,7 +140,7 @@ class RiskCheck:
         if not context.protections or not len(rows):
             return found
         payers, scores = self.view.store.columns[rows[:, PAYER]], None if scored is None else scored.scores
-        probabilities = None if scores is None or self.thresholds().is_watching else _ppm(scores) / 1e6
+        probabilities = None if scores is None or self.thresholds().is_watching else scores.ppm() / 1e6
         for ledger, settings in context.protections.items():
             mask = may_concern(settings, payers, rows[:, AMOUNT], probabilities, context.now_ns)
             if settings.own_limit_raise_h:
@@ -194,7 +194,7 @@ class RiskCheck:
         if count := int(np.count_nonzero(passes)):
             self.metrics.fraud_decisions.labels("allow").inc(count)
         versions = scores.model_version, scores.thresholds_version
-        return FastRisks(_ALLOW, _ppm(scores)[passes], scored.sights[passes], *versions), passes
+        return FastRisks(_ALLOW, scores.ppm()[passes], scored.sights[passes], *versions), passes
 
     def apply_scores(
         self, payments: Sequence[StagedPayment], scored: Scored | None, rows: Payments, now_ns: int
@@ -213,7 +213,7 @@ class RiskCheck:
                 decision = decision_without_score(one.order.amount_minor, max_minor[one.order.ledger])
                 one.risk = Risk(decision, sight=seen)
         else:
-            columns = scores.decisions.tolist(), _ppm(scores).tolist(), sights, scores.challenges.tobytes()
+            columns = scores.decisions.tolist(), scores.ppm().tolist(), sights, scores.challenges.tobytes()
             for one, number, score_ppm, seen, asks in zip(payments, *columns, strict=True):
                 one.risk = Risk(_DECISIONS[number], score_ppm, scores.model_version, scores.thresholds_version, seen)
                 one.model_asks = asks > 0
@@ -324,10 +324,6 @@ class BatchRiskRules:
         if rule is Rule.PIN_COOL_DOWN and not 0 < rules.cap_minor <= order.amount_minor:
             decision = policy.in_cool_down(risk.decision, self._rules, is_scored=bool(risk.model_version))
         payment.risk = _decided(_for_rule(risk, rule), decision, policy)
-
-
-def _ppm(scores: Scores) -> Int64s:
-    return np.rint(scores.probabilities.astype(np.float64) * 1_000_000).astype(np.int64)
 
 
 def _for_rule(risk: Risk, rule: Rule) -> Risk:

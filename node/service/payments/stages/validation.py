@@ -174,13 +174,13 @@ RULES = (
     PaymentRule("order still valid", _recheck, Phase.RECHECK, OnFastPath.NOT_APPLICABLE, EVERY_KIND),
     PaymentRule("order and price", _order_and_price, Phase.ORDER, _CHECKED, EVERY_KIND),  # find_parties, `clear`
     PaymentRule("fraud lists", _blocklist, Phase.ORDER, _CHECKED, _LISTED_WITHOUT_PIN),  # FastValidator.validate
-    PaymentRule(  # by_column.clear
+    PaymentRule(  # fast_path.clear
         "account states", _account_states, Phase.ACCOUNTS, _CHECKED, EVERY_KIND,
         in_quotes=(Phase.ORDER, _account_states),
     ),
     PaymentRule("PIN", _pin, Phase.PIN, _CHECKED, EVERY_KIND),  # FastValidator.validate
     PaymentRule("duplicate payment", _duplicate, Phase.DUPLICATE, _CHECKED),  # KindTables.validate
-    PaymentRule("funds", _funds, Phase.FUNDS, _CHECKED, in_quotes=(Phase.ORDER, _public_funds)),  # by_column.clear
+    PaymentRule("funds", _funds, Phase.FUNDS, _CHECKED, in_quotes=(Phase.ORDER, _public_funds)),  # fast_path.clear
     PaymentRule("KYC limits", _kyc_limits, Phase.FUNDS, _CHECKED, in_quotes=(Phase.FUNDS, _kyc_limits)),  # likewise
     PaymentRule("balance cap probing", _cap_probes, Phase.FUNDS, _CHECKED),  # FastValidator._pack
     PaymentRule(  # A settlement has no fast path. The rule follows the PIN, because a listing is confidential.
