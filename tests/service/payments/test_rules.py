@@ -148,7 +148,7 @@ async def test_undeclared_rule_holds_for_bulk_rows(tmp_path: Path, *, names_acco
     banned = firm.hire(PAYERS)[0].account
     ban(banned, may_concern=(lambda _, __, payee: payee == banned) if names_accounts else None)
     assert firm.stored is not None
-    previews = await firm.showing.rows(firm.stored, firm.numbers, with_prospects=True)
+    previews = await firm.batch_rows.report(firm.stored, firm.numbers, with_prospects=True)
     assert [row.prospect.status_name for row in previews] == EXPECTED
     assert [row.outcome.status_name for row in await firm.pay()] == EXPECTED
     assert firm.town.balance(banned) == 0
