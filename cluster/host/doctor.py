@@ -32,11 +32,10 @@ from kibubu_client.currencies import CURRENCIES
 from kibubu_client.errors import KibubuError
 from kibubu_shared.admin.access.certificate_authority import trusted
 from kibubu_shared.admin.access.certificates import tls_paths
-from kibubu_shared.admin.calls import Caller, ask_leader, operator_caller, operator_tls
+from kibubu_shared.admin.calls import Caller, all_items, ask_leader, operator_caller, operator_tls
 from kibubu_shared.admin.layout import CONNECTORS, EDGE, FRAUD, OPERATOR, PROMETHEUS, Layout
 from kibubu_shared.admin.nodes import processes
 from kibubu_shared.admin.nodes.health import node_statuses, setting_lines, wait_for_healthy_nodes
-from kibubu_shared.admin.partner_days import all_pages
 from kibubu_shared.admin.vocabulary import AccountKind
 from kibubu_shared.process.config import ConfigError
 from kibubu_shared.process.settings import setting_digest
@@ -157,7 +156,7 @@ class ServiceChecks:
         return self._content(kind, max(keys)) if keys else {}
 
     def _listed(self, kind: str) -> list[config_pb2.Document]:
-        listed = all_pages(self._caller, config_pb2.ListDocumentsRequest(kind=kind), "documents")
+        listed = all_items(self._caller, config_pb2.ListDocumentsRequest(kind=kind), "documents")
         return [one for one in listed if one.key.startswith(self._currency)]
 
     def _content(self, kind: str, key: str) -> dict[str, Any]:
