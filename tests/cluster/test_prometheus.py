@@ -241,7 +241,7 @@ def served_metrics() -> set[str]:
         "cluster/publishing",
     )
     files = [path for folder in folders for path in (RULES.parents[2] / folder).rglob("*.py")]
-    metric = re.compile(r'(?:(?:Counter|[Gg]auge|Histogram|Family)\(\s*|\n +\()"(kibubu_[a-z_]+)"')
+    metric = re.compile(r'(?:(?:[Cc]ounter|[Gg]auge|[Hh]istogram|Family)\(\s*|\n +\()"(kibubu_[a-z_]+)"')
     return {name for path in files for name in metric.findall(path.read_text(encoding="utf-8"))}
 
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import Counter as Counts
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from kibubu.payments.v1 import payments_pb2
@@ -21,6 +23,7 @@ from node.storage.manifest import BACKUP_FAILED, LAST_BACKUP, LAST_CHECKED_BACKU
 STAGE_BUCKETS_S = (0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.25, 0.5, 1, 2, 5)
 BATCH_BUCKETS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 4_000, 8_190)
 CALL_BUCKETS_S = (0.0005, 0.001, 0.002, 0.003, 0.005, 0.01, 0.02, 0.05, 0.1)
+_RATE_WINDOW_S = 10.0
 QUEUES = ("transfers", "commands", "scoring", "payments", "feed", "log", "storage", "reports")
 """The shared queues. When one is full, all callers are refused."""
 QUEUES_OF_ONE_CUSTOMER = ("pin", "same_payment", "pay_requests", "validations", "resends")
@@ -29,79 +32,56 @@ QUEUES_OF_ONE_CUSTOMER = ("pin", "same_payment", "pay_requests", "validations", 
 class NodeMetrics:
     def __init__(self, registry: CollectorRegistry) -> None:
         self.registry = registry
-        stages = Histogram(
+        counter, histogram = partial(Counter, registry=registry), partial(Histogram, registry=registry)
+        stages = histogram(
             "kibubu_commit_seconds",
             "Request time by stage: admit (queueing), score (fraud check), replicate (log to applied), apply, total",
             ["stage"],
             buckets=STAGE_BUCKETS_S,
-            registry=registry,
         )
         self.stage_admit = stages.labels("admit")
         self.stage_score = stages.labels("score")
         self.stage_replicate = stages.labels("replicate")
         self.stage_apply = stages.labels("apply")
         self.stage_total = stages.labels("total")
-        self.batch_transfers = Histogram(
-            "kibubu_batch_transfers", "Transfers in a log entry", buckets=BATCH_BUCKETS, registry=registry
-        )
-        self._queue_refusals = Counter(
-            "kibubu_queue_refusals", "Calls and payments refused because a queue was full", ["queue"], registry=registry
+        self.batch_transfers = histogram("kibubu_batch_transfers", "Transfers in a log entry", buckets=BATCH_BUCKETS)
+        self._queue_refusals = counter(
+            "kibubu_queue_refusals", "Calls and payments refused because a queue was full", ["queue"]
         )
         for queue in (*QUEUES, *QUEUES_OF_ONE_CUSTOMER):
             self._queue_refusals.labels(queue)
-        self.payments = Counter(
-            "kibubu_payments", "Payments answered by this node", ["kind", "outcome"], registry=registry
-        )
-        self._payment_answers = Counter(
-            "kibubu_payment_answers",
-            "Payment results by the party at fault: nobody, customer or operator",
-            ["fault"],
-            registry=registry,
+        self.payments = counter("kibubu_payments", "Payments answered by this node", ["kind", "outcome"])
+        self._payment_answers = counter(
+            "kibubu_payment_answers", "Payment results by the party at fault: nobody, customer or operator", ["fault"]
         )
         for fault in Fault:
             self._payment_answers.labels(fault)
-        self.operator_lacks_money = Counter(
+        self.operator_lacks_money = counter(
             "kibubu_operator_lacks_money",
             "Payments refused because an operator account that funds part of them was empty",
-            registry=registry,
         )
-        self.pin_wrong = Counter("kibubu_pin_wrong", "Wrong PIN attempts", registry=registry)
-        self.edge_refusals = Counter(
-            "kibubu_edge_refusals", "Calls refused because an edge's certificate exceeded its limits", registry=registry
+        self.pin_wrong = counter("kibubu_pin_wrong", "Wrong PIN attempts")
+        self.edge_refusals = counter(
+            "kibubu_edge_refusals", "Calls refused because an edge's certificate exceeded its limits"
         )
-        self.fraud_decisions = Counter(
-            "kibubu_fraud_decisions", "Fraud decisions made by this node", ["decision"], registry=registry
-        )
-        self.protection_obstacles = Counter(
+        self.fraud_decisions = counter("kibubu_fraud_decisions", "Fraud decisions made by this node", ["decision"])
+        self.protection_obstacles = counter(
             "kibubu_protection_obstacles",
             "Payment attempts to which a control of customer protection applied",
             ["obstacle"],
-            registry=registry,
         )
-        self.sim_swaps = Counter(
-            "kibubu_sim_swaps", "SIM swaps that this node has recorded as leader", registry=registry
+        self.sim_swaps = counter("kibubu_sim_swaps", "SIM swaps that this node has recorded as leader")
+        self.fraud_watched = counter(
+            "kibubu_fraud_watched", "Payments that the model would have stopped in watch mode", ["decision"]
         )
-        self.fraud_watched = Counter(
-            "kibubu_fraud_watched",
-            "Payments that the model would have stopped in watch mode",
-            ["decision"],
-            registry=registry,
+        self.fraud_answers = counter("kibubu_fraud_answers", "Answers to step-up challenges", ["question", "answer"])
+        self.fraud_call = histogram(
+            "kibubu_fraud_call_seconds", "Duration of a call to the fraud sidecar", buckets=CALL_BUCKETS_S
         )
-        self.fraud_answers = Counter(
-            "kibubu_fraud_answers", "Answers to step-up challenges", ["question", "answer"], registry=registry
-        )
-        self.fraud_call = Histogram(
-            "kibubu_fraud_call_seconds",
-            "Duration of a call to the fraud sidecar",
-            buckets=CALL_BUCKETS_S,
-            registry=registry,
-        )
-        self.fraud_misses = Counter(
-            "kibubu_fraud_misses", "Sidecar calls without a usable response", ["reason"], registry=registry
-        )
+        self.fraud_misses = counter("kibubu_fraud_misses", "Sidecar calls without a usable response", ["reason"])
         for reason in ("deadline_exceeded", "unavailable", "bad_answer", "breaker_open"):
             self.fraud_misses.labels(reason)
-        self.calls = Counter("kibubu_calls", "gRPC calls by method and code", ["method", "code"], registry=registry)
+        self.calls = counter("kibubu_calls", "gRPC calls by method and code", ["method", "code"])
 
     def queue_full(self, queue: str, message: str, leader_address: str = "") -> QueueFullError:
         """Count a refusal by a full queue, and return the error to raise.
@@ -129,144 +109,109 @@ def _fault_of(result: payments_pb2.Outcome | bytes | ServiceError) -> Fault | No
     return Fault.OPERATOR if isinstance(result, QueueFullError | UnknownOutcomeError) else None
 
 
+def gauge(name: str, meaning: str, labels: list[str], values: Mapping[str, float]) -> Metric:
+    """Return a gauge with one label, and a sample for each of its values."""
+    family = GaugeMetricFamily(name, meaning, labels=labels)
+    for key, value in values.items():
+        family.add_metric([key], value)
+    return family
+
+
+@dataclass(eq=False)
 class EngineCollector:
     """Exports Raft, ledger and queue metrics. It reads them at each scrape, which costs the payment path nothing."""
 
-    def __init__(
-        self,
-        status: Callable[[], EngineStatus],
-        clock_ahead_s: Callable[[], float],
-        transfers: Callable[[], dict[tuple[str, str], int]],
-        accounts_total: Callable[[], int],
-        queues: Callable[[], Mapping[str, tuple[int, int]]],
-        held: Callable[[], tuple[int, int]],
-    ) -> None:
-        """Store the functions that supply the figures.
-
-        `queues` returns the current and maximum length of each queue. `held` returns the number of transfers held for
-        review, and how many of those expire soon.
-        """
-        self._status = status
-        self._clock_ahead_s = clock_ahead_s
-        self._transfers = transfers
-        self._accounts_total = accounts_total
-        self._queues = queues
-        self._held = held
+    status: Callable[[], EngineStatus]
+    clock_ahead_s: Callable[[], float]
+    transfers: Callable[[], dict[tuple[str, str], int]]
+    accounts_total: Callable[[], int]
+    queues: Callable[[], Mapping[str, tuple[int, int]]]  # the current and the maximum length of each queue
+    held: Callable[[], tuple[int, int]]  # the transfers held for review, and how many of those expire soon
 
     def collect(self) -> Iterable[Metric]:
-        status = self._status()
+        status, ahead_s, queues = self.status(), self.clock_ahead_s(), self.queues()
         transfers = CounterMetricFamily(
             "kibubu_transfers", "Transfers applied by this node since it started", labels=["kind", "outcome"]
         )
-        for (kind, outcome), count in self._transfers().items():
+        for (kind, outcome), count in self.transfers().items():
             transfers.add_metric([kind, outcome], count)
         yield transfers
-        role = GaugeMetricFamily("kibubu_raft_role", "1 for this node's current Raft role", labels=["role"])
-        for name in ("leader", "follower", "candidate"):
-            role.add_metric([name], float(status.role == name))
-        yield role
-        lag = GaugeMetricFamily("kibubu_raft_lag_entries", "Log entries that a peer lacks", labels=["peer"])
-        for peer, position in status.match_position.items():
-            lag.add_metric([peer], max(0, status.last_index - position))
-        yield lag
-        yield GaugeMetricFamily("kibubu_raft_term", "Current Raft term", value=status.term)
-        yield GaugeMetricFamily("kibubu_raft_commit_position", "Last committed position", value=status.commit_position)
-        yield GaugeMetricFamily("kibubu_raft_applied_position", "Last applied position", value=status.applied_position)
-        yield GaugeMetricFamily(
-            "kibubu_raft_durable_position", "Last checkpointed position", value=status.durable_position
-        )
-        yield GaugeMetricFamily(
-            "kibubu_raft_voter", "0 while the node rejoins without a vote", value=float(status.voter)
-        )
-        yield GaugeMetricFamily(
-            "kibubu_raft_peers_connected", "Number of connected peers", value=status.peers_connected
-        )
-        yield GaugeMetricFamily(
-            "kibubu_state_differs", "Number of peers whose ledger differs from this node's", value=status.differing
-        )
-        yield GaugeMetricFamily(
-            "kibubu_clock_ahead_seconds",
-            "How far this node's clock is ahead of the nodes' median",
-            value=self._clock_ahead_s(),
-        )
-        yield GaugeMetricFamily("kibubu_accounts", "Number of accounts", value=self._accounts_total())
-        yield from self._queue_metrics(self._queues())
-        held, ending = self._held()
-        yield GaugeMetricFamily("kibubu_held_transfers", "Transfers held for fraud review", value=held)
-        yield GaugeMetricFamily(
-            "kibubu_held_ending_transfers", "Held transfers that expire within six hours", value=ending
-        )
-
-    @staticmethod
-    def _queue_metrics(queues: Mapping[str, tuple[int, int]]) -> Iterable[Metric]:
-        waiting = GaugeMetricFamily("kibubu_queue_entries", "Current length of each queue", labels=["queue"])
-        most = GaugeMetricFamily("kibubu_queue_limit_entries", "Maximum length of each queue", labels=["queue"])
-        for queue, (length, length_max) in queues.items():
-            waiting.add_metric([queue], length)
-            most.add_metric([queue], length_max)
-        yield from (waiting, most)
-        admitted = sum(queues[queue][0] for queue in ("transfers", "commands", "scoring"))
-        yield GaugeMetricFamily("kibubu_queue_length", "Transfers and commands waiting for admission", value=admitted)
-        yield GaugeMetricFamily("kibubu_payment_queue_length", "Payments in progress", value=queues["payments"][0])
+        roles = {name: float(status.role == name) for name in ("leader", "follower", "candidate")}
+        yield gauge("kibubu_raft_role", "1 for this node's current Raft role", ["role"], roles)
+        lags = {peer: max(0, status.last_index - position) for peer, position in status.match_position.items()}
+        yield gauge("kibubu_raft_lag_entries", "Log entries that a peer lacks", ["peer"], lags)
+        lengths = {queue: length for queue, (length, _) in queues.items()}
+        yield gauge("kibubu_queue_entries", "Current length of each queue", ["queue"], lengths)
+        limits = {queue: length_max for queue, (_, length_max) in queues.items()}
+        yield gauge("kibubu_queue_limit_entries", "Maximum length of each queue", ["queue"], limits)
+        admitted = lengths["transfers"] + lengths["commands"] + lengths["scoring"]
+        held, ending = self.held()
+        for name, meaning, value in (
+            ("kibubu_raft_term", "Current Raft term", status.term),
+            ("kibubu_raft_commit_position", "Last committed position", status.commit_position),
+            ("kibubu_raft_applied_position", "Last applied position", status.applied_position),
+            ("kibubu_raft_durable_position", "Last checkpointed position", status.durable_position),
+            ("kibubu_raft_voter", "0 while the node rejoins without a vote", float(status.voter)),
+            ("kibubu_raft_peers_connected", "Number of connected peers", status.peers_connected),
+            ("kibubu_state_differs", "Number of peers whose ledger differs from this node's", status.differing),
+            ("kibubu_clock_ahead_seconds", "How far this node's clock is ahead of the nodes' median", ahead_s),
+            ("kibubu_accounts", "Number of accounts", self.accounts_total()),
+            ("kibubu_queue_length", "Transfers and commands waiting for admission", admitted),
+            ("kibubu_payment_queue_length", "Payments in progress", lengths["payments"]),
+            ("kibubu_held_transfers", "Transfers held for fraud review", held),
+            ("kibubu_held_ending_transfers", "Held transfers that expire within six hours", ending),
+        ):
+            yield GaugeMetricFamily(name, meaning, value)
 
 
+@dataclass(eq=False)
 class StorageCollector:
     """Exports the metrics of free disk space and of the latest backups."""
 
-    def __init__(self, room: FreeSpaceMonitor, data_folder: Path) -> None:
-        self._room, self._data_folder = room, data_folder
+    space: FreeSpaceMonitor
+    data_folder: Path
 
     def collect(self) -> Iterable[Metric]:
-        free = GaugeMetricFamily(
-            "kibubu_storage_free_bytes", "Free space under each limit: disk, map or journal", labels=["where"]
-        )
-        for where, size in self._room.free._asdict().items():
-            free.add_metric([where], size)
-        yield free
+        free, room = self.space.free._asdict(), self.space.room
+        yield gauge("kibubu_storage_free_bytes", "Free space under each limit: disk, map or journal", ["where"], free)
         yield GaugeMetricFamily(
-            "kibubu_storage_room",
-            "Disk state: 0 is enough space, 1 refuses new work, 2 refuses all writes",
-            value=self._room.room,
+            "kibubu_storage_room", "Disk state: 0 is enough space, 1 refuses new work, 2 refuses all writes", room
         )
+        last, checked = read_mark(self.data_folder / LAST_BACKUP), read_mark(self.data_folder / LAST_CHECKED_BACKUP)
         yield GaugeMetricFamily(
-            "kibubu_backup_timestamp_seconds", "Time of the last entry in this node's last backup, or 0",
-            value=read_mark(self._data_folder / LAST_BACKUP).time_s,
-        )  # fmt: skip
-        checked = read_mark(self._data_folder / LAST_CHECKED_BACKUP)
+            "kibubu_backup_timestamp_seconds", "Time of the last entry in this node's last backup, or 0", last.time_s
+        )
         yield GaugeMetricFamily(
             "kibubu_backup_checked_timestamp_seconds",
             "Time of the last entry in this node's last verified backup, or 0 without one",
-            value=checked.time_s,
+            checked.time_s,
         )
         yield GaugeMetricFamily(
-            "kibubu_backup_checked_position",
-            "Last position in this node's last verified backup",
-            value=checked.position,
+            "kibubu_backup_checked_position", "Last position in this node's last verified backup", checked.position
         )
         yield GaugeMetricFamily(
             "kibubu_backup_store_damaged",
             "1 if the backup store had damaged copies at this node's last backup",
-            value=(self._data_folder / STORE_DAMAGED).exists(),
+            (self.data_folder / STORE_DAMAGED).exists(),
         )
         yield GaugeMetricFamily(
             "kibubu_backup_failed",
             "1 if this node's last scheduled backup failed, even if only at removing old copies",
-            value=(self._data_folder / BACKUP_FAILED).exists(),
+            (self.data_folder / BACKUP_FAILED).exists(),
         )
 
 
 class RateMeter:
     """Measures transfers per second over the last ten seconds, for the status table."""
 
-    def __init__(self, total: Callable[[], int], window_s: float = 10.0) -> None:
+    def __init__(self, total: Callable[[], int]) -> None:
         self._total = total
-        self._window_s = window_s
         self._samples: deque[tuple[float, int]] = deque()
 
     def sample(self) -> None:
         now = sources.monotonic()
         self._samples.append((now, self._total()))
-        while len(self._samples) > 2 and now - self._samples[1][0] >= self._window_s:
+        while len(self._samples) > 2 and now - self._samples[1][0] >= _RATE_WINDOW_S:
             self._samples.popleft()
 
     def per_second(self) -> float:

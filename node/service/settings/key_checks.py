@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 
 import msgspec
-from prometheus_client.core import GaugeMetricFamily, Metric
+from prometheus_client.core import Metric
 
 from kibubu_shared.process.hsm import Hsm
 from kibubu_shared.process.key_formats import MASTER_KEY_SETTING, PIN_KEY_METRIC, fingerprint_of
@@ -29,6 +29,7 @@ from node.service.records.in_force import InForce
 from node.service.records.record_type import RecordType
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import ServiceError
+from node.service.rpc.metrics import gauge
 from node.service.settings.key_files import KeyFileError, read_keys
 from node.service.settings.key_ring import KEY, PIN_KEY_FINGERPRINT, KeyRing, KeySource
 from node.storage.books import personal_data
@@ -37,6 +38,9 @@ from node.storage.books.personal_data import MASTER_KEY, MasterKeyInUse
 
 _log = logging.getLogger("kibubu.service")
 PIN_KEY_POLL_S = 1.0
+MASTER_KEY_POLL_S = 0.2  # a new cluster creates its first accounts only after this job's step
+SALT_BYTES = 16
+ENCRYPTION = RecordType(personal_data.KIND, TEXT_KEY, BYTES)  # personal_data.py describes its keys
 REPLACES_LOST = ".replaces-lost"  # the suffix of a file that holds the fingerprint of a key that replaces a lost one
 
 
@@ -96,10 +100,8 @@ class PinKeyCheck:
         return newest.timestamp_ns < self._loss_noted_ns or not any(self._holds(one.value) for one in earlier)
 
     def collect(self) -> Iterable[Metric]:
-        held = GaugeMetricFamily(PIN_KEY_METRIC, "Each PIN key that this node holds; 1 = in force", labels=["key"])
-        for key in self._ring.all:
-            held.add_metric([fingerprint_of(key)], key == self._ring.current)
-        yield held
+        held = {fingerprint_of(key): key == self._ring.current for key in self._ring.all}
+        yield gauge(PIN_KEY_METRIC, "Each PIN key that this node holds; 1 = in force", ["key"], held)
 
     def check(self) -> None:
         """Raise KeyFileError if this node lacks the ledger's PIN key.
@@ -156,11 +158,6 @@ class PinKeyRunner:
             return False
         _log.info("the ledger now records the PIN key %s", own)
         return True
-
-
-MASTER_KEY_POLL_S = 0.2  # a new cluster creates its first accounts only after this job's step
-SALT_BYTES = 16
-ENCRYPTION = RecordType(personal_data.KIND, TEXT_KEY, BYTES)  # personal_data.py describes its keys
 
 
 class MasterKeyCheck:
