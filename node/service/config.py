@@ -86,15 +86,10 @@ def load_config(path: Path) -> NodeConfig:
             unscored_allow_max_minor=file.fraud.unscored_allow_max_minor,
             fraud_rules=_fraud_rules(file.fraud.rules),
             scored_codes=file.fraud.scored_codes if file.fraud.score_transfers else (),
-            map_gib=file.ledger.map_gib,
-            checkpoint_interval_s=file.ledger.checkpoint_interval_s,
-            reserve_mib=file.storage.reserve_mib,
-            scrub_mib_per_s=file.storage.scrub_mib_per_s,
-            scrub_pass_s_min=file.storage.scrub_pass_s_min,
-            archive_after_days=file.storage.archive_after_days,
-            rows_in_memory_percent=file.storage.rows_in_memory_percent,
-            edge_limits=EdgeLimits(**asdict(file.edge_limits)),
+            edge_limits=file.edge_limits,
             raft=asdict(file.raft),
+            **asdict(file.ledger),
+            **asdict(file.storage),
         )
 
 

@@ -37,9 +37,7 @@ def _up_to(high: int) -> Meta:
 _AddressOrEmpty = Annotated[str, Meta(title="host:port", extra={"check": lambda text: text and host_and_port(text)})]
 _Percent = Meta(ge=5, le=100, title="5 to 100")
 _Count = Annotated[int, Meta(ge=0, title="a whole number from 0")]
-_Limit = Annotated[float, _up_to(10**12)]
 _Number = Annotated[float, Meta(ge=0, title="a number from 0")]
-_EDGE = EdgeLimits()
 _RAFT = ConsensusConfig(node_id="", cluster_id="")
 
 
@@ -154,21 +152,6 @@ class Storage(_Lenient, frozen=True):
     ] = 20
 
 
-class EdgeAllowance(Table, frozen=True, forbid_unknown_fields=True):
-    window_s: Annotated[_Limit, "The length of the time window."] = _EDGE.window_s
-    wrong_pins: Annotated[_Limit, "How many wrong PINs the edge may send."] = _EDGE.wrong_pins
-    wrong_pins_per_pin: Annotated[_Limit, "Added to `wrong_pins` for each phone with a correct PIN."] = (
-        _EDGE.wrong_pins_per_pin
-    )
-    locked: Annotated[_Limit, "How many accounts the edge's wrong PINs may lock."] = _EDGE.locked
-    locked_per_pin: Annotated[_Limit, "Added to `locked` for each phone with a correct PIN."] = _EDGE.locked_per_pin
-    phones: Annotated[_Limit, "How many different phone numbers the edge may look up."] = _EDGE.phones
-    phones_per_pin: Annotated[_Limit, "Added to `phones` for each phone with a correct PIN."] = _EDGE.phones_per_pin
-    tries_at_once: Annotated[
-        _Limit, "How many PIN checks may run at once, plus one for each phone with a correct PIN."
-    ] = _EDGE.tries_at_once
-
-
 class Raft(Table, frozen=True, forbid_unknown_fields=True):
     tls_server_name: Annotated[
         str, "The name required in peers' certificates. The default is the node role's name."
@@ -247,8 +230,8 @@ class NodeFile(Table, frozen=True):
     ledger: Ledger = Ledger()
     storage: Storage = Storage()
     edge_limits: Annotated[
-        EdgeAllowance, "Limits for each edge certificate in a time window, against a stolen certificate."
-    ] = EdgeAllowance()
+        EdgeLimits, "Limits for each edge certificate in a time window, against a stolen certificate."
+    ] = EdgeLimits()
     raft: Annotated[Raft, "Timeouts and sizes for Raft. The defaults suit machines within one country."] = Raft()
     log: Log = Log()
     traces: Traces = Traces()

@@ -20,9 +20,8 @@ import ussd_edge.config
 import ussd_edge.smpp.config
 import ussd_edge.sms.config
 from kibubu_shared.process.config import reading
-from node.service.config_file import EdgeAllowance, Rules
+from node.service.config_file import Rules
 from node.service.fraud.rules import FraudRules
-from node.service.rpc.edge_limits import EdgeLimits
 from tests.architecture.pages import DOCS
 from tests.architecture.settings_tables import DECLARED, Row, rows_of, with_fresh_tables
 from tests.connectors.fspiop.keys import key_files
@@ -97,7 +96,6 @@ def test_a_stale_or_missing_table_is_found() -> None:
         assert with_fresh_tables(stale) != stale
 
 
-def test_every_fraud_rule_and_edge_limit_is_a_setting() -> None:
+def test_every_fraud_rule_is_a_setting() -> None:
     # Amounts for one currency are set only in the ledger's document.
     assert (*Rules.__struct_fields__, "currencies") == tuple(field.name for field in fields(FraudRules) if field.init)
-    assert EdgeAllowance.__struct_fields__ == tuple(field.name for field in fields(EdgeLimits))

@@ -14,9 +14,9 @@ import asyncio
 import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import chain
-from typing import Any
+from typing import Annotated, Any
 
 import grpc
 from kibubu.consents.v1 import consents_pb2
@@ -28,8 +28,10 @@ from kibubu.rails.v1 import rails_pb2
 from kibubu.savings.v1 import savings_pb2
 from kibubu.screens.v1 import screens_pb2
 from kibubu.standing_orders.v1 import standing_orders_pb2 as standing
+from msgspec import Meta
 
 from kibubu_client.phones import normalised
+from kibubu_shared.process.config import Table
 from node.ledger.statuses import PaymentStatus
 from node.payments.kinds import KINDS
 from node.service import sources
@@ -45,11 +47,11 @@ _LOCKED = int(PaymentStatus.PIN_WRONG_AND_NOW_LOCKED)
 _WRONG = frozenset({int(PaymentStatus.PIN_WRONG), _LOCKED})
 PERMISSION_DENIED, RESOURCE_EXHAUSTED = grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.RESOURCE_EXHAUSTED
 Answering = Callable[[Any, Any], Awaitable[Any]]
+_Limit = Annotated[float, Meta(ge=0, le=10**12, title=f"0 to {10**12:,}")]
 _log = logging.getLogger("kibubu.service")
 
 
-@dataclass(frozen=True, slots=True)
-class EdgeLimits:
+class EdgeLimits(Table, frozen=True, forbid_unknown_fields=True):
     """The limits of one edge certificate in one time window.
 
     Each `_per_pin` field raises its limit for every phone that entered a correct PIN. Normally a few percent of PINs
@@ -57,14 +59,16 @@ class EdgeLimits:
     look up two names, for the half minute before the first PIN arrives.
     """
 
-    window_s: float = 600.0
-    wrong_pins: float = 300.0
-    wrong_pins_per_pin: float = 0.2
-    locked: float = 20.0
-    locked_per_pin: float = 0.02
-    phones: float = 200_000.0
-    phones_per_pin: float = 20.0
-    tries_at_once: float = 1_000.0  # plus one for each phone with a correct PIN
+    window_s: Annotated[_Limit, "The length of the time window."] = 600.0
+    wrong_pins: Annotated[_Limit, "How many wrong PINs the edge may send."] = 300.0
+    wrong_pins_per_pin: Annotated[_Limit, "Added to `wrong_pins` for each phone with a correct PIN."] = 0.2
+    locked: Annotated[_Limit, "How many accounts the edge's wrong PINs may lock."] = 20.0
+    locked_per_pin: Annotated[_Limit, "Added to `locked` for each phone with a correct PIN."] = 0.02
+    phones: Annotated[_Limit, "How many different phone numbers the edge may look up."] = 200_000.0
+    phones_per_pin: Annotated[_Limit, "Added to `phones` for each phone with a correct PIN."] = 20.0
+    tries_at_once: Annotated[
+        _Limit, "How many PIN checks may run at once, plus one for each phone with a correct PIN."
+    ] = 1_000.0
 
 
 class _Distinct:
@@ -83,29 +87,18 @@ class _Distinct:
             self.count += 1
 
 
+@dataclass(slots=True)
 class _Window:
-    __slots__ = (
-        "counted",
-        "ends_s",
-        "guesses",
-        "is_logged",
-        "locked",
-        "phones",
-        "proved",
-        "trying",
-        "wrong",
-        "wrong_total",
-    )
-
-    def __init__(self, ends_s: float) -> None:
-        self.ends_s = ends_s
-        self.phones, self.proved = _Distinct(), _Distinct()
-        self.wrong: Counter[str] = Counter()  # wrong PINs, by calling phone
-        self.guesses: Counter[str] = Counter()  # wrong PINs for other people's accounts, by calling phone
-        self.locked: set[str] = set()
-        self.counted: set[int] = set()  # hashes of the requests that had a wrong PIN
-        self.wrong_total = self.trying = 0
-        self.is_logged = False
+    ends_s: float
+    phones: _Distinct = field(default_factory=_Distinct)  # the phones that were looked up
+    proved: _Distinct = field(default_factory=_Distinct)  # the phones that entered a correct PIN
+    wrong: Counter[str] = field(default_factory=Counter)  # wrong PINs, by calling phone
+    guesses: Counter[str] = field(default_factory=Counter)  # wrong PINs for other people's accounts, by calling phone
+    locked: set[str] = field(default_factory=set)
+    counted: set[int] = field(default_factory=set)  # hashes of the requests that had a wrong PIN
+    wrong_total: int = 0
+    trying: int = 0  # the PIN checks in progress
+    is_logged: bool = False
 
 
 class EdgeLimiter:
@@ -129,10 +122,7 @@ class EdgeLimiter:
         # Concurrent PINs are all checked before the first wrong one is counted, so limit their number. The limit grows
         # with each correct PIN.
         if tries and window.trying and window.trying + tries > self._limits.tries_at_once + window.proved.count:
-            context.set_trailing_metadata(((NOT_APPLIED_KEY, "1"),))
-            await context.abort(
-                RESOURCE_EXHAUSTED, "this certificate has too many PIN checks in progress; nothing was applied"
-            )
+            await _refuse(context, RESOURCE_EXHAUSTED, "has too many PIN checks in progress")
         if not tries:
             return await inner(request, context)
         window.trying += tries
@@ -145,13 +135,11 @@ class EdgeLimiter:
         """Abort the call if this certificate is over a limit. Otherwise count the request's phones, and return whether
         the request belongs to the sample that is counted."""
         window = self._window(name)
-        if reason := self._too_much(window):
+        if reason := self._exceeded_limit(window):
             self._log_once(name, window, reason)
-            context.set_trailing_metadata(((NOT_APPLIED_KEY, "1"),))
-            await context.abort(PERMISSION_DENIED, f"this certificate {reason}; nothing was applied")
-        is_counted = window.proved.count < BUSY_PHONES or int.from_bytes(sources.random_bytes(2)) < BUSY_SHARE * (
-            1 << 16
-        )
+            await _refuse(context, PERMISSION_DENIED, reason)
+        is_busy = window.proved.count >= BUSY_PHONES
+        is_counted = not is_busy or int.from_bytes(sources.random_bytes(2)) < BUSY_SHARE * (1 << 16)
         if is_counted and (phones_of := _PHONES_OF.get(type(request))):
             for phone in phones_of(request):
                 window.phones.add(phone)
@@ -167,7 +155,7 @@ class EdgeLimiter:
             window = self._windows[name] = _Window(now_s + self._limits.window_s)
         return window
 
-    def _too_much(self, window: _Window) -> str:
+    def _exceeded_limit(self, window: _Window) -> str:
         limits, proved = self._limits, window.proved.count
         if len(window.locked) > limits.locked + proved * limits.locked_per_pin:
             return "locked too many accounts with wrong PINs"
@@ -185,6 +173,11 @@ class EdgeLimiter:
             _log.error(
                 "%s %s and may have been stolen; it is refused until the current window ends", name.decode(), reason
             )
+
+
+async def _refuse(context: Any, code: grpc.StatusCode, reason: str) -> None:
+    context.set_trailing_metadata(((NOT_APPLIED_KEY, "1"),))
+    await context.abort(code, f"this certificate {reason}; nothing was applied")
 
 
 def _tries(request: Any) -> int:
@@ -231,17 +224,17 @@ def _guessing_phone(request: Any) -> str:
     return caller if caller != _one_form(request.msisdn, request.currency) else ""
 
 
-def _of_payment(payment: p.Payment) -> tuple[str, str]:
-    return payment.payer_msisdn, payment.payee
+def _of_payment(request: Any) -> tuple[str, str]:
+    return request.payment.payer_msisdn, request.payment.payee
 
 
-def _of_payments(request: p.QuotePaymentsRequest) -> Iterable[str]:
-    return (phone for payment in request.payments for phone in _of_payment(payment))
+def _of_payments(payments: Iterable[p.Payment]) -> Iterable[str]:
+    return (phone for payment in payments for phone in (payment.payer_msisdn, payment.payee))
 
 
 def _of_screens(request: screens_pb2.ReadRequest) -> Iterable[str]:
-    payments = (phone for payment in request.quotes for phone in _of_payment(payment))
-    return chain((one.msisdn for one in request.dials), (one.msisdn for one in request.habits), payments)
+    quoted = _of_payments(request.quotes)
+    return chain((one.msisdn for one in request.dials), (one.msisdn for one in request.habits), quoted)
 
 
 def _msisdn(request: Any) -> tuple[str]:
@@ -263,9 +256,9 @@ _PHONES_OF: dict[type[Any], Callable[[Any], Iterable[str]]] = {
     standing.ListStandingOrdersRequest: _msisdn,
     standing.ChangeStandingOrderRequest: _msisdn,
     standing.QuoteStandingOrderRequest: lambda request: (request.msisdn, request.terms.payee),
-    p.QuotePaymentRequest: lambda request: _of_payment(request.payment),
-    p.QuotePaymentsRequest: _of_payments,
-    rails_pb2.QuoteOutgoingPaymentRequest: lambda request: _of_payment(request.payment),
+    p.QuotePaymentRequest: _of_payment,
+    p.QuotePaymentsRequest: lambda request: _of_payments(request.payments),
+    rails_pb2.QuoteOutgoingPaymentRequest: _of_payment,
     rails_pb2.ListTokensRequest: _msisdn,
     rails_pb2.GetBankAccountRequest: lambda request: (str(request.account_number or request.msisdn),),
     screens_pb2.ReadRequest: _of_screens,
