@@ -16,13 +16,13 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import chain
-from typing import Protocol
 
 import numpy as np
 from kibubu.raft.v1 import raft_pb2
 
 from node.consensus.contract import Consensus, ProposalOutcome, ProposalStatus
 from node.ledger.entry import BATCH_PAYMENTS_MAX, COMMANDS_BYTES_MAX, encode_entry
+from node.ledger.history import CommandOutcome
 from node.ledger.records import BATCH_TRANSFERS_MAX, PAYMENT, TRANSFER, Records, TransferFlag
 from node.service import sources
 from node.service.limits import (
@@ -39,43 +39,18 @@ from node.service.limits import (
     SMALL_ENTRY_MAX,
     TINY_ENTRY_MAX,
 )
-from node.service.rpc.audit import AuditWriter, Authors, authors_of, bytes_max
+from node.service.rpc.audit import AuditWriter, Submission, authors_of, bytes_max
 from node.service.rpc.encrypting import CommandEncryption, NewKey
-from node.service.rpc.errors import InvalidRequestError, NotLeaderError, UnknownOutcomeError
+from node.service.rpc.errors import InvalidRequestError, NotLeaderError, ServiceError, UnknownOutcomeError
 from node.service.rpc.metrics import NodeMetrics
 from node.service.rpc.revocations import Revocations
+from node.storage.books.ledger_store import EntryResult
 from node.storage.books.personal_data import ENVELOPE_BYTES_PER_KEY, with_keys
 
 _LINKED = int(TransferFlag.LINKED)
 _LAST_FLAGS_AT = 90 - TRANSFER.itemsize  # the offset of the last transfer's low flags byte, from the batch's end
 _GROUP_BYTES = 20  # the most that a group adds to an entry
 _ROUND_WEIGHT = 0.2  # the weight of the newest commit time in the moving average
-
-
-class CommandOutcome(Protocol):
-    @property
-    def status(self) -> int: ...
-    @property
-    def account_number(self) -> int: ...
-    @property
-    def position(self) -> int: ...
-    @property
-    def timestamp_ns(self) -> int: ...
-
-
-class EntryResult(Protocol):
-    """The result of applying one log entry to the state machine."""
-
-    @property
-    def position(self) -> int: ...
-    @property
-    def timestamp_ns(self) -> int: ...
-    @property
-    def commands(self) -> Sequence[CommandOutcome]: ...
-    @property
-    def replies(self) -> Records: ...
-    @property
-    def pin_tries(self) -> Sequence[int]: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,21 +66,16 @@ class Applied:
 
 
 @dataclass(slots=True)
-class _Item:
-    commands: Sequence[raft_pb2.Command]
-    written: list[bytes]  # the same commands, encrypted and serialised
+class _Item(Submission):
+    written: list[bytes]  # the commands, encrypted and serialised
     command_bytes: int
     payments: bytes | bytearray
-    transfers: bytes
     future: asyncio.Future[Applied]
     admitted_at: float
-    payment_count: int
-    transfer_count: int
     scored: bool
     model_version: int
     thresholds_version: int
     term: int | None
-    authors: Authors  # the people who requested it
     new_keys: Sequence[NewKey] = ()
     groups: Sequence[tuple[int, int]] = ()
     rewrapped_keys: Sequence[tuple[bytes, bytes]] = ()
@@ -244,8 +214,8 @@ class Admission:
         n_commands, n_transfers = len(commands), len(transfers) // TRANSFER.itemsize
         n_payments = len(payments) // PAYMENT.itemsize
         item = _Item(
-            commands, written, command_bytes, payments, transfers, future, time.perf_counter(), n_payments, n_transfers,
-            scored, model_version, thresholds_version, term, authors, new_keys, groups, rewrapped_keys,
+            authors, commands, transfers, n_payments, n_transfers, written, command_bytes, payments, future,
+            time.perf_counter(), scored, model_version, thresholds_version, term, new_keys, groups, rewrapped_keys,
         )  # fmt: skip
         if self._queued_transfers + n_transfers > QUEUED_TRANSFERS_MAX:
             raise self._metrics.queue_full("transfers", "the queue of this node is full; nothing was applied")
@@ -265,9 +235,9 @@ class Admission:
             limit.cancel()
 
     def _wake(self) -> None:
-        if self._pump_is_due or not self._waiting or not self._has_turn():
+        if self._pump_is_due or not self._waiting or not self._may_propose():
             return
-        if self._waits_for_a_crowd():
+        if self._awaits_more_callers():
             if self._lingering is None:
                 linger_s = min(max(self._round_s * LINGER_ROUNDS, LINGER_MIN_S), LINGER_MAX_S)
                 self._lingering = self._loop.call_later(linger_s, self._pump)
@@ -280,17 +250,17 @@ class Admission:
         if self._lingering is not None:
             self._lingering.cancel()
             self._lingering = None
-        while self._waiting and self._has_turn():
+        while self._waiting and self._may_propose():
             items = self._gather()
             if items:
                 self._propose(items)
 
-    def _has_turn(self) -> bool:
+    def _may_propose(self) -> bool:
         if self.queue_length > SMALL_ENTRY_MAX:
             return self._in_flight < ENTRIES_IN_FLIGHT_MAX
-        return self._in_flight < (1 if self._waits_for_a_crowd() else SMALL_ENTRIES_IN_FLIGHT_MAX)
+        return self._in_flight < (1 if self._awaits_more_callers() else SMALL_ENTRIES_IN_FLIGHT_MAX)
 
-    def _waits_for_a_crowd(self) -> bool:
+    def _awaits_more_callers(self) -> bool:
         """Return whether to delay a tiny entry, because more callers were active recently and should soon return."""
         crowd = max(self._callers)
         return crowd >= CROWD_MIN and self.queue_length <= TINY_ENTRY_MAX and len(self._waiting) < crowd
@@ -369,13 +339,12 @@ class Admission:
         self._audit.settled(items, is_applied=outcome.status is ProposalStatus.APPLIED)
         self._round_s += (self._loop.time() - proposed_s - self._round_s) * _ROUND_WEIGHT
         if outcome.status is ProposalStatus.APPLIED:
-            self._hand_out(items, outcome.result)  # type: ignore[arg-type]
+            self._set_results(items, outcome.result)  # type: ignore[arg-type]
             self.on_applied()
         else:
-            error = self._error(outcome.status)
             for item in items:
                 if not item.future.done():
-                    item.future.set_exception(error())
+                    item.future.set_exception(self._error(outcome.status))
         self._wake()
         self._loop.call_soon(self._observe, items, proposed_at, time.perf_counter())
 
@@ -391,24 +360,19 @@ class Admission:
     def not_leader(self) -> NotLeaderError:
         return NotLeaderError("this node is not the leader; nothing was applied", self._leader_address())
 
-    def _error(self, status: ProposalStatus) -> Callable[[], Exception]:
-        leader = self._leader_address()
-        match status:
-            case ProposalStatus.REFUSED_QUEUE_FULL:
-                text = "this node's log cannot accept more entries now; nothing was applied"
-                return lambda: self._metrics.queue_full("log", text, leader)
-            case ProposalStatus.REFUSED_NO_ROOM:
-                text = f"this node is not accepting new work: {self._shortage()}; nothing was applied"
-                return lambda: self._metrics.queue_full("storage", text, leader)
-            case ProposalStatus.UNKNOWN:
-                return lambda: UnknownOutcomeError(
-                    "leadership was lost, so the outcome is unknown; retry with the same ID"
-                )
-            case _:
-                return self.not_leader
+    def _error(self, status: ProposalStatus) -> ServiceError:
+        if status is ProposalStatus.REFUSED_QUEUE_FULL:
+            text = "this node's log cannot accept more entries now; nothing was applied"
+            return self._metrics.queue_full("log", text, self._leader_address())
+        if status is ProposalStatus.REFUSED_NO_ROOM:
+            text = f"this node is not accepting new work: {self._shortage()}; nothing was applied"
+            return self._metrics.queue_full("storage", text, self._leader_address())
+        if status is ProposalStatus.UNKNOWN:
+            return UnknownOutcomeError("leadership was lost, so the outcome is unknown; retry with the same ID")
+        return self.not_leader()
 
     @staticmethod
-    def _hand_out(items: list[_Item], result: EntryResult) -> None:
+    def _set_results(items: list[_Item], result: EntryResult) -> None:
         command = transfer = payment = 0
         for item in items:
             commands, transfers, payments = len(item.commands), item.transfer_count, item.payment_count

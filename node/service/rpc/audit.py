@@ -6,6 +6,11 @@ archived with the change itself. Applying an entry ignores them, so they are che
 The index is the history of one document. Each version is written in an entry that has records. Its body is a window:
 the number of milliseconds after that entry in which further entries may have records. An isolated action points only
 at its own entry, and a stream of writes costs about one version a second.
+
+The role check (auth.py) sets the person once per call, and admission reads it when the call submits something, so no
+servicer has to pass it on. It applies only to the task that set it: asyncio copies context variables into new tasks,
+and a shared batch must not be attributed to the caller who happened to start it. A task that writes for several callers
+names them with `write_for`, and a task that works for one call is wrapped in `for_same_actor`.
 """
 
 from __future__ import annotations
@@ -13,8 +18,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from contextvars import ContextVar
+from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any, Protocol, TypeVar
+from typing import Any, TypeVar
 from weakref import ref
 
 import numpy as np
@@ -25,15 +31,21 @@ from node.ledger.entry import PAYMENT_TICK_NS
 from node.ledger.records import PAYMENT, TRANSFER
 from node.service import sources
 
-# Tracks the person on whose behalf the current task writes, for the audit log.
-#
-# The role check (auth.py) sets the person once per call, and admission reads it when the call submits something, so no
-# servicer has to pass it on. It applies only to the task that set it: asyncio copies context variables into new tasks,
-# and a shared batch must not be attributed to the caller who happened to start it. A task that writes for several
-# callers names them with `write_for`, and a task that works for one call is wrapped in `for_same_actor`.
-
 T = TypeVar("T")
 _NOTHING = range(0)
+INDEX_KIND, INDEX_KEY = "audit_index", "all"
+WINDOW_MS = 1_000
+MANUAL_CODE = 1_001  # the transfer code of `kibubu transfer`; see manual_debits.py
+MANUAL_METHODS = frozenset({"CreateTransfers", "DecideProposal"})  # programs send CreateTransfersPacked
+_MANUAL_LEAD_NS = 1_000_000  # allows for entries that bypass admission, and for the previous leader's clock
+_STREAM_GAP_NS = 100_000_000  # entries that are closer together than this open a window
+_RECORD_BYTES, _INDEX_BYTES = 64, 128  # upper bounds, excluding a record's strings
+_WORD_BYTES = 8
+_PADDINGS = [  # Indexed by length modulo 8. The kernels would have to copy unaligned transfers.
+    raft_pb2.Commands(padding=bytes((-length - 3) % _WORD_BYTES + 1)).SerializeToString() if length else b""
+    for length in range(_WORD_BYTES)
+]
+_Spans = tuple[list[int], list[int], list[int]]  # the ranges of commands, payments and transfers
 
 
 class Actor(Struct, frozen=True, gc=False, cache_hash=True):
@@ -134,32 +146,15 @@ def jointly(actors: Iterable[Actor | None]) -> Divide:
     return lambda _: shares
 
 
-INDEX_KIND, INDEX_KEY = "audit_index", "all"
-WINDOW_MS = 1_000
-MANUAL_CODE = 1_001  # the transfer code of `kibubu transfer`; see manual_debits.py
-MANUAL_METHODS = frozenset({"CreateTransfers", "DecideProposal"})  # programs send CreateTransfersPacked
-_MANUAL_LEAD_NS = 1_000_000  # allows for entries that bypass admission, and for the previous leader's clock
-_STREAM_GAP_NS = 100_000_000  # entries that are closer together than this open a window
-_RECORD_BYTES, _INDEX_BYTES = 64, 128  # upper bounds, excluding a record's strings
-_WORD_BYTES = 8
-_PADDINGS = [  # Indexed by length modulo 8. The kernels would have to copy unaligned transfers.
-    raft_pb2.Commands(padding=bytes((-length - 3) % _WORD_BYTES + 1)).SerializeToString() if length else b""
-    for length in range(_WORD_BYTES)
-]
-_Spans = tuple[list[int], list[int], list[int]]  # the ranges of commands, payments and transfers
+@dataclass(slots=True)
+class Submission:
+    """The part of one caller's submission that its audit records describe."""
 
-
-class Submission(Protocol):
-    @property
-    def authors(self) -> Authors: ...
-    @property
-    def commands(self) -> Sequence[raft_pb2.Command]: ...
-    @property
-    def transfers(self) -> bytes: ...
-    @property
-    def payment_count(self) -> int: ...
-    @property
-    def transfer_count(self) -> int: ...
+    authors: Authors  # the people who requested it
+    commands: Sequence[raft_pb2.Command]
+    transfers: bytes
+    payment_count: int
+    transfer_count: int
 
 
 def bytes_max(authors: Actor | Sequence[Share]) -> int:

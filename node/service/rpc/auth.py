@@ -14,7 +14,7 @@ import inspect
 import logging
 import unicodedata
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
@@ -42,7 +42,7 @@ CALLS_ARRIVED_MAX = 3 * STREAMS_PER_CONNECTION_MAX
 PERSONS = STAFF | {"operator", "auditor", BUSINESS}  # the other roles belong to processes
 # These act on one node and write no log entry, so the node's own log names the person.
 NODE_ACTIONS = frozenset({"Begin", "MoveToArchive", "TransferLeadership"})
-
+AuthContext = Mapping[str, Any]  # gRPC's description of the caller: names mapped to lists of bytes
 
 STREAMS_SERVICE: str = streams_pb2.DESCRIPTOR.services_by_name["StreamsService"].full_name
 _STREAMS = f"/{STREAMS_SERVICE}/"
@@ -101,9 +101,6 @@ def is_same_person(one: str, other: str) -> bool:
     return person_key(one) == person_key(other)
 
 
-AuthContext = Mapping[str, Any]  # gRPC's description of the caller: names mapped to lists of bytes
-
-
 class RoleChecks:
     """A stand-in for the gRPC server that wraps each registered method in a role check.
 
@@ -126,26 +123,24 @@ class RoleChecks:
         """Do nothing, because the generic handlers contain the same methods."""
 
 
+@dataclass(eq=False)
 class _Checked(grpc.GenericRpcHandler):
-    def __init__(
-        self, inner: grpc.GenericRpcHandler, is_refused: Callable[[AuthContext], bool], edges: EdgeLimiter
-    ) -> None:
-        self._inner, self._is_refused, self._edges = inner, is_refused, edges
-        self._wrapped: dict[str, Any] = {}
+    inner: grpc.GenericRpcHandler
+    is_refused: Callable[[AuthContext], bool]
+    edges: EdgeLimiter
+    wrapped: dict[str, Any] = field(default_factory=dict)  # the checked handlers, by path
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
         path = handler_call_details.method
-        wrapped = self._wrapped.get(path)
-        if wrapped is None:
+        if path not in self.wrapped:
             method = STREAMED.get(path, path)
-            handler = self._inner.service(handler_call_details if method == path else _Details(method))
+            handler = self.inner.service(handler_call_details if method == path else _Details(method))
             if handler is None:
                 return None  # This is another service's method. gRPC returns UNIMPLEMENTED if no service has it.
-            allowed = roles_allowed(method)
-            access = _AccessCheck(method.lstrip("/"), allowed, self._is_refused)
-            wrapped = _with_check(handler, access, self._edges)
-            wrapped = self._wrapped[path] = wrapped if method == path else _repeated(wrapped, access)
-        return wrapped
+            access = _AccessCheck(method.lstrip("/"), roles_allowed(method), self.is_refused)
+            checked = _with_check(handler, access, self.edges)
+            self.wrapped[path] = checked if method == path else _repeated(checked, access)
+        return self.wrapped[path]
 
 
 class _Details(grpc.HandlerCallDetails):
@@ -185,11 +180,10 @@ def _repeated(checked: Any, access: _AccessCheck) -> Any:
 
 def _with_check(handler: Any, access: _AccessCheck, edges: EdgeLimiter) -> Any:
     if handler.request_streaming:
-        inner_stream = handler.stream_stream
 
         async def stream(requests: Any, context: Any) -> Any:
             await access.check(context)
-            async for response in inner_stream(requests, context):
+            async for response in handler.stream_stream(requests, context):
                 await access.check(context)  # the certificate may have been revoked since the last response
                 yield response
 

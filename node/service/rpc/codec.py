@@ -177,12 +177,12 @@ def whole_chains(marked: Marks, flags: npt.NDArray[np.uint16]) -> Marks:
     return np.isin(chain, chain[marked])
 
 
-# Defines the statuses of registration, PIN reset and fraud reports, which supplement PaymentStatus.
-#
-# The numbers are stored and sent to clients, so they must not change. They start above the range of PaymentStatus.
-
-
 class CustomerStatus(IntEnum):
+    """The statuses of registration, PIN reset and fraud reports, which supplement PaymentStatus.
+
+    The numbers are stored and sent to clients, so they must not change. They start above the range of PaymentStatus.
+    """
+
     # Registration
     REGISTRATION_NOT_OFFERED = 200
     TOO_MANY_REGISTRATIONS = 201  # the daily limit of this agent, this phone, or all self-registrations

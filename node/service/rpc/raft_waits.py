@@ -8,10 +8,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from typing import TypeVar
 
 from node.consensus.contract import Consensus
 from node.service.limits import READ_WAIT_S
 from node.service.rpc.errors import NotAppliedError
+
+HANDOVER_WAIT_S = 1.0  # the Raft engine itself gives up after half of this
+T = TypeVar("T")
 
 
 class ReadBarrier:
@@ -40,7 +44,9 @@ class ReadBarrier:
         if not self._round_is_due:
             self._round_is_due = True
             self._loop.call_soon(self._start_round)
-        limit = self._loop.call_later(READ_WAIT_S, self._give_up, future)
+        limit = self._loop.call_later(
+            READ_WAIT_S, self._fail, future, "a majority of the nodes did not respond in time"
+        )
         try:
             return await future
         finally:
@@ -52,13 +58,9 @@ class ReadBarrier:
         if self.term != term:
             raise NotAppliedError("the leader has changed; nothing was applied", self._leader_address())
 
-    def _give_up(self, future: asyncio.Future[int]) -> None:
+    def _fail(self, future: asyncio.Future[int], reason: str) -> None:
         if not future.done():
-            future.set_exception(
-                NotAppliedError(
-                    "a majority of the nodes did not respond in time; nothing was read", self._leader_address()
-                )
-            )
+            future.set_exception(NotAppliedError(f"{reason}; nothing was read", self._leader_address()))
 
     def _start_round(self) -> None:
         self._round_is_due = False
@@ -71,13 +73,9 @@ class ReadBarrier:
 
     def _finish_round(self, waiting: list[asyncio.Future[int]], position: int | None) -> None:
         for future in waiting:
-            if future.done():
-                continue
             if position is None:
-                future.set_exception(
-                    NotAppliedError("this node is not the leader; nothing was read", self._leader_address())
-                )
-            else:
+                self._fail(future, "this node is not the leader")
+            elif not future.done():
                 future.set_result(position)
 
 
@@ -98,7 +96,7 @@ class AppliedSignal:
         """Wake all waiters, so that they check their conditions again."""
         waiting, self._waiting = self._waiting, []
         for future in waiting:
-            _end(future)
+            _resolve(future, None)
 
     async def wait(self, position: int, wait_s: float) -> None:
         """Wait until more entries may have been applied, or for at most `wait_s` seconds."""
@@ -107,7 +105,7 @@ class AppliedSignal:
         self._is_watched = True
         if self._applied_position() >= position:  # It was applied after the caller last checked.
             return
-        limit = self._loop.call_later(wait_s, _end, future)
+        limit = self._loop.call_later(wait_s, _resolve, future, None)
         try:
             await future
         finally:
@@ -116,12 +114,9 @@ class AppliedSignal:
                 self._waiting.remove(future)
 
 
-def _end(future: asyncio.Future[None]) -> None:
+def _resolve(future: asyncio.Future[T], result: T) -> None:
     if not future.done():
-        future.set_result(None)
-
-
-HANDOVER_WAIT_S = 1.0  # the Raft engine itself gives up after half of this
+        future.set_result(result)
 
 
 async def transfer_leadership(consensus: Consensus, target: str = "") -> bool:
@@ -132,12 +127,8 @@ async def transfer_leadership(consensus: Consensus, target: str = "") -> bool:
     loop = asyncio.get_running_loop()
     done: asyncio.Future[bool] = loop.create_future()
 
-    def settle(transferred: bool) -> None:
-        if not done.done():
-            done.set_result(transferred)
-
     def on_engine_thread(transferred: bool) -> None:
-        loop.call_soon_threadsafe(settle, transferred)
+        loop.call_soon_threadsafe(_resolve, done, transferred)
 
     consensus.transfer_leadership(target, on_engine_thread)
     try:

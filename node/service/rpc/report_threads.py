@@ -16,19 +16,14 @@ from node.service import limits, sources
 from node.service.rpc.errors import QueueFullError
 
 T = TypeVar("T")
-
-
 IsOver = Callable[[], bool]
 
 
 class ReportThreads:
-    def __init__(
-        self, queue_full: Callable[[str, str], QueueFullError], monotonic: Callable[[], float] = sources.monotonic
-    ) -> None:
+    def __init__(self, queue_full: Callable[[str, str], QueueFullError]) -> None:
         """`queue_full` counts a refusal and returns its error, like `NodeMetrics.queue_full`."""
         self._queue_full = queue_full
         self._pool = ThreadPoolExecutor(limits.REPORT_THREADS, "kibubu-reports")
-        self._monotonic = monotonic
         self._inside = 0
 
     async def run(self, work: Callable[[IsOver], T], *, goes_on: bool = False) -> T:
@@ -44,17 +39,18 @@ class ReportThreads:
             )
         self._inside += 1
         try:  # If the caller disconnects while the work is queued, it never starts.
-            return await asyncio.get_running_loop().run_in_executor(self._pool, self._in_turn, work)
+            return await asyncio.get_running_loop().run_in_executor(self._pool, _with_time_limit, work)
         finally:
             self._inside -= 1
-
-    def _in_turn(self, work: Callable[[IsOver], T]) -> T:
-        end_s = self._monotonic() + limits.REPORT_S_MAX
-        return work(lambda: self._monotonic() >= end_s)
 
     def close(self) -> None:
         """Cancel queued reports and wait for running ones, so that the store can be closed safely."""
         self._pool.shutdown(cancel_futures=True)
+
+
+def _with_time_limit(work: Callable[[IsOver], T]) -> T:
+    end_s = sources.monotonic() + limits.REPORT_S_MAX
+    return work(lambda: sources.monotonic() >= end_s)
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,9 +27,8 @@ def grant(permissions: Permissions) -> None:
     for service, table in permissions.items():
         for methods, roles in table.items():
             for method in methods.split():
-                granted, key = (
-                    (ROLES_BY_SERVICE, service) if method == ALL_METHODS else (ROLES_BY_METHOD, f"/{service}/{method}")
-                )
+                granted = ROLES_BY_SERVICE if method == ALL_METHODS else ROLES_BY_METHOD
+                key = service if method == ALL_METHODS else f"/{service}/{method}"
                 granted[key] = granted.get(key, frozenset()) | frozenset(roles)
 
 
