@@ -24,8 +24,6 @@ from node.payments.tariff_changes import Changes, circle_text, compare_clocks, j
 from node.payments.tariffs import KIND_NAMES, Tariff, TariffError, tariff_of
 from node.service.fraud import rules as fraud_rules
 from node.service.fraud import thresholds
-from node.service.fraud import thresholds as fraud_mode
-from node.service.fraud import thresholds as fraud_thresholds
 from node.service.fraud.rules import BY_CURRENCY, DefaultAmount, FraudRules, Listed, rules_of
 from node.service.settings import revoked_certificates
 from node.service.settings.tariffs import KIND as TARIFF
@@ -34,6 +32,11 @@ from node.storage.books.ledger_store import LedgerStore
 
 _log = logging.getLogger("kibubu.service")
 Rule = Callable[[str, bytes], str]
+Describer = Callable[["DocumentChanges", raft_pb2.PutDocument], Changes]
+_AHEAD_NS_MAX = 2 * 366 * 86_400 * 1_000_000_000
+_LIMITS = (
+    "payment_minimum_minor", "payment_maximum_minor", "day_minor", "week_minor", "month_minor", "balance_maximum_minor",
+)  # fmt: skip
 
 
 def _tariff(key: str, body: bytes) -> str:
@@ -44,8 +47,7 @@ def _tariff(key: str, body: bytes) -> str:
     own_key = f"{tariff.currency}/{tariff.effective.isoformat()}"
     if key and key != own_key:
         raise ValueError(f"key: must be the tariff's currency and date, {own_key}, not {key}")
-    circle = circle_text(tariff)
-    if circle:
+    if circle := circle_text(tariff):
         _log.warning("tariff %s: %s", own_key, circle)
     return own_key
 
@@ -58,30 +60,19 @@ def _tiers(key: str, body: bytes) -> str:
 KINDS: dict[str, Rule] = {
     "tiers": _tiers,
     "tariff": _tariff,
-    fraud_mode.MODE_KIND: fraud_mode.check_mode_document,
+    thresholds.MODE_KIND: thresholds.check_mode_document,
     fraud_rules.KIND: fraud_rules.check_document,
-    fraud_thresholds.KIND: fraud_thresholds.check_document,
+    thresholds.KIND: thresholds.check_document,
     revoked_certificates.KIND: revoked_certificates.check_document,
 }
 """The validator of each kind of configuration document. Products add theirs when they are installed."""
 
 
-# Compares a new version of a configuration document with the current one.
-#
-# The result says when the version takes effect, what it changes, and which changes look like mistakes. The leader
-# refuses such changes unless the request confirms them. A validator checks the document's format beforehand.
-
-Describer = Callable[["DocumentChanges", raft_pb2.PutDocument], Changes]
-DESCRIBERS: dict[str, Describer] = {}
-"""The function that describes a change, by kind of document. Products add theirs when they are installed."""
-_AHEAD_NS_MAX = 2 * 366 * 86_400 * 1_000_000_000
-_LIMITS = (
-    "payment_minimum_minor", "payment_maximum_minor", "day_minor", "week_minor", "month_minor", "balance_maximum_minor",
-)  # fmt: skip
-
-
 class DocumentChanges:
     """Describes what a new configuration document would change.
+
+    The result says when the version takes effect, what it changes, and which changes look like mistakes. The leader
+    refuses such changes unless the request confirms them. A validator checks the document's format beforehand.
 
     `configured` are the fraud rules from this node's configuration, which apply until a `fraud_rules` document exists.
     """
@@ -91,22 +82,12 @@ class DocumentChanges:
     ) -> None:
         self.store, self._tariffs, self.time_ns = store, tariffs, time_ns
         self._configured = configured
-        self._of_kind: Mapping[str, Callable[[raft_pb2.PutDocument], Changes]] = {
-            TARIFF: self._of_tariff,
-            tiers.KIND: self._of_tiers,
-            fraud_rules.KIND: self._of_fraud_rules,
-            thresholds.MODE_KIND: self._of_fraud_mode,
-            thresholds.KIND: self._of_thresholds,
-            revoked_certificates.KIND: self._of_certificates,
-        }
 
     def of(self, put: raft_pb2.PutDocument) -> Changes:
         """Return the document's changes. Raise ValueError if this cluster cannot accept the document yet."""
         if self.store.rules < ATOMIC_GROUPS:
             self._check_currencies_released(put)
-        if (describe := DESCRIBERS.get(put.kind)) is not None:
-            return describe(self, put)
-        return self._of_kind.get(put.kind, self.of_table)(put)
+        return DESCRIBERS.get(put.kind, DocumentChanges.of_table)(self, put)
 
     def _check_currencies_released(self, put: raft_pb2.PutDocument) -> None:
         named = put.key.split("/")
@@ -128,7 +109,7 @@ class DocumentChanges:
         now = self._tariffs.with_document(tariff).in_force(tariff.ledger, self.time_ns())
         return "", f"{now.currency}/{now.effective}" if now is not None and now.version != tariff.version else ""
 
-    def _of_tariff(self, put: raft_pb2.PutDocument) -> Changes:
+    def of_tariff(self, put: raft_pb2.PutDocument) -> Changes:
         tariff, now_ns = tariff_of(put.body, put.key), self.time_ns()
         with_it = self._tariffs.with_document(tariff)
         now = with_it.in_force(tariff.ledger, now_ns)
@@ -165,7 +146,7 @@ class DocumentChanges:
         ]
         return Changes(warnings + changes.lines, warnings + changes.unusual)
 
-    def _of_tiers(self, put: raft_pb2.PutDocument) -> Changes:
+    def of_tiers(self, put: raft_pb2.PutDocument) -> Changes:
         changes, before = Changes(), self.store.tiers
         for number, tier in parse_tiers(put.body, before).by_number.items():
             old, currency = before.by_number.get(number), BY_NUMBER[tier.ledger].letters
@@ -196,7 +177,7 @@ class DocumentChanges:
                 f"{name}: a node still runs an older release that cannot read this field; upgrade all nodes first"
             )
 
-    def _of_fraud_rules(self, put: raft_pb2.PutDocument) -> Changes:
+    def of_fraud_rules(self, put: raft_pb2.PutDocument) -> Changes:
         self.check_readable(put, BY_CURRENCY, ATOMIC_GROUPS)
         stored = self.store.document(put.kind, put.key)
         before = rules_of(stored.body) if stored is not None else self._configured
@@ -215,20 +196,20 @@ class DocumentChanges:
             changes.add(f"lists: removes every entry in force ({len(running)} in all)", unusual=True)
         return changes
 
-    def _of_fraud_mode(self, put: raft_pb2.PutDocument) -> Changes:
+    def of_fraud_mode(self, put: raft_pb2.PutDocument) -> Changes:
         if thresholds.is_watching(put.body) and self.store.accounts_total and self.store.rules < RELATIONS:
             raise ValueError(
                 "mode: a node still runs an older release, which would ignore watch mode; upgrade all nodes first"
             )
         return self.of_table(put)
 
-    def _of_thresholds(self, put: raft_pb2.PutDocument) -> Changes:
+    def of_thresholds(self, put: raft_pb2.PutDocument) -> Changes:
         for name in thresholds.LATER_FIELDS:
             self.check_readable(put, name, RELATIONS)
         self.check_readable(put, BY_CURRENCY, ATOMIC_GROUPS)
         return self.of_table(put)
 
-    def _of_certificates(self, put: raft_pb2.PutDocument) -> Changes:
+    def of_certificates(self, put: raft_pb2.PutDocument) -> Changes:
         stored, now_s = self.store.document(put.kind, put.key), self.time_ns() / 1e9
         before = revoked_certificates.refused_from(stored.body, stored.timestamp_ns / 1e9) if stored is not None else {}
         after, changes = revoked_certificates.refused_from(put.body, now_s), Changes()
@@ -251,6 +232,17 @@ class DocumentChanges:
         before = tomllib.loads(stored.body.decode()) if stored is not None else {}
         _compare(changes, before, tomllib.loads(put.body.decode()))
         return changes
+
+
+DESCRIBERS: dict[str, Describer] = {
+    TARIFF: DocumentChanges.of_tariff,
+    tiers.KIND: DocumentChanges.of_tiers,
+    fraud_rules.KIND: DocumentChanges.of_fraud_rules,
+    thresholds.MODE_KIND: DocumentChanges.of_fraud_mode,
+    thresholds.KIND: DocumentChanges.of_thresholds,
+    revoked_certificates.KIND: DocumentChanges.of_certificates,
+}
+"""The function that describes a change, by kind of document. Products add theirs when they are installed."""
 
 
 def _begins_ns(tariff: Tariff) -> int:

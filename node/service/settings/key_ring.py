@@ -100,9 +100,7 @@ class KeyRing:
         return self.as_before(make, lambda number: self._store.lookup_payment(number) is not None)
 
     def command(self, make: Callable[[bytes], raft_pb2.Command]) -> raft_pb2.Command:
-        """Build a command that may contain a PIN verifier, using an earlier key if it was already logged with that
-        key.
-        """
+        """Build a command that may contain a PIN verifier, with an earlier key if it was logged with that key."""
         return self.as_before(make, self._was_logged)
 
     def _was_logged(self, command: raft_pb2.Command) -> bool:

@@ -76,9 +76,7 @@ class TariffsInForce:
         return self._with_files([tariff, *[one for one in self._agreed if (one.ledger, one.version) != own]])
 
     def is_agreed(self, tariff: Tariff) -> bool:
-        """Return True if the tariff comes from a document in the ledger, and False if it comes from an installed
-        file.
-        """
+        """Return whether the tariff comes from a document in the ledger, rather than from an installed file."""
         return any(one is tariff for one in self._agreed)
 
     def source_of(self, tariff: Tariff) -> str:

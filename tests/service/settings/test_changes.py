@@ -135,11 +135,10 @@ def test_missing_tax_account_is_the_first_unusual_change(node: OneNode, year: st
     assert "will be refused" not in unusual[-1]
 
 
-def test_every_kind_is_looked_at(node: OneNode) -> None:
+def test_every_kind_is_looked_at() -> None:
     """The plain comparison is for tables of plain values."""
     plain = {"statements", "reversal_fees", "two_persons", "fraud_thresholds", "allowances", "standing_orders"}
-    judge = DocumentChanges(node.store, TariffsInForce(node.store, load_tariffs()), lambda: START_NS, FraudRules())
-    assert {*judge._of_kind, *DESCRIBERS, *plain} == set(KINDS)
+    assert {*DESCRIBERS, *plain} == set(KINDS)
 
 
 def test_a_document_with_the_clock_of_another_country_is_taken_for_a_slip(node: OneNode) -> None:
