@@ -14,8 +14,7 @@ def start(work: Coroutine[Any, Any, None], die: Callable[[BaseException], None])
     """
 
     def ended(task: asyncio.Task[None]) -> None:
-        error = None if task.cancelled() else task.exception()
-        if error is not None:
+        if not task.cancelled() and (error := task.exception()) is not None:
             die(error)
 
     task = asyncio.create_task(work)

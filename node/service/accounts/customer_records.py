@@ -22,6 +22,9 @@ from node.service.rpc.errors import InvalidRequestError
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.personal_data import Fields
 
+# An approver must not learn of a compliance case, so this gives no reason.
+NOT_ERASABLE = "person: the data cannot be erased at present"
+
 
 class Identity(Struct, frozen=True):
     """The identity document that a customer registered with."""
@@ -163,6 +166,12 @@ class Answer(JsonRecord, frozen=True):
     answer_time_ns: int = 0
 
 
+class LegalHolds(JsonRecord, frozen=True):
+    """The holds on one thing that an erasure can destroy. The key is an account number, or a key's ID in hex."""
+
+    references: tuple[str, ...] = ()
+
+
 def _of_customer(fields: Fields, account: str, customer: Customer) -> Customer:
     return customer.converted(partial(fields.of_account, int(account)))
 
@@ -186,18 +195,17 @@ PIN_CHANGE = RecordType("customer_pin_change", NUMBER_KEY, versioned_json(PinCha
 TALLY = RecordType("customer_tally", TEXT_KEY, versioned_json(Tally), is_finished=never)
 SUSPENSION = RecordType("account_suspension", NUMBER_KEY, versioned_json(Suspension))
 ANSWER = RecordType("customer_answer", BYTES_KEY, versioned_json(Answer), is_finished=always)
+LEGAL_HOLD = RecordType("legal_hold", TEXT_KEY, versioned_json(LegalHolds))
 # Empty, by account, or under 0 for a person without one. Writing it puts the export into the audit log.
 EXPORT = RecordType("customer_export", NUMBER_KEY, BYTES)
 
 
-# Distinguishes a PIN that was changed with the old PIN from one that was reset.
-#
-# The ledger stores one timestamp for both. A reset requires the customer's ID and a change does not, so a thief must
-# not be able to get an easier step-up challenge by changing the PIN.
-
-
 def last_reset_ns(store: LedgerStore, account: int) -> int:
-    """Return when the account's PIN was last set without the previous PIN being entered."""
+    """Return when the account's PIN was last set without the previous PIN being entered.
+
+    The ledger stores one timestamp for a change and a reset. A reset requires the customer's ID and a change does not,
+    so a thief must not be able to get an easier step-up challenge by changing the PIN.
+    """
     pin_set_ns, change = int(store.columns[account, Column.PIN_SET_NS]), PIN_CHANGE.newest(store, account)
     if change is None or change.timestamp_ns != pin_set_ns:
         return pin_set_ns
@@ -218,19 +226,6 @@ def notice_command(request_id: int, change: int, account: int, ledger: int, due_
     currency = BY_NUMBER[ledger].letters if ledger in BY_NUMBER else ""
     key = request_id.to_bytes(16, "big")
     return ANSWER.put(key, Answer(0, notice=Notice(change, currency, "", account, due_time_ns)), request_id=key)
-
-
-# An approver must not learn of a compliance case, so this gives no reason.
-NOT_ERASABLE = "person: the data cannot be erased at present"
-
-
-class LegalHolds(JsonRecord, frozen=True):
-    """The holds on one thing that an erasure can destroy. The key is an account number, or a key's ID in hex."""
-
-    references: tuple[str, ...] = ()
-
-
-LEGAL_HOLD = RecordType("legal_hold", TEXT_KEY, versioned_json(LegalHolds))
 
 
 def erased_by(commands: Iterable[raft_pb2.Command]) -> set[str]:

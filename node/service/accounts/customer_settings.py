@@ -77,17 +77,13 @@ def settings_from(body: bytes) -> CustomerSettings:
     if len(mark) > MARK_CHARACTERS_MAX or not (mark.isascii() and mark.isprintable()):
         raise ValueError(f"unverified_mark: must be at most {MARK_CHARACTERS_MAX} printable ASCII characters")
     for kind, form in settings.id_forms.items():
-        _check_id_form(kind, form)
+        if kind not in ID_KINDS:
+            raise ValueError(f"id_forms.{kind[:40]}: unknown kind of ID; must be one of {', '.join(ID_KINDS)}")
+        try:
+            re.compile(form)
+        except (re.error, OverflowError, RecursionError) as error:
+            raise ValueError(f"id_forms.{kind}: must be a regular expression: {error}") from error
     return settings
-
-
-def _check_id_form(kind: str, form: str) -> None:
-    if kind not in ID_KINDS:
-        raise ValueError(f"id_forms.{kind[:40]}: unknown kind of ID; must be one of {', '.join(ID_KINDS)}")
-    try:
-        re.compile(form)
-    except (re.error, OverflowError, RecursionError) as error:
-        raise ValueError(f"id_forms.{kind}: must be a regular expression: {error}") from error
 
 
 def check_document(key: str, body: bytes) -> str:
@@ -110,13 +106,12 @@ def check_tiers(settings: CustomerSettings, tiers: Tiers) -> None:
         if number and number not in own:
             raise ValueError(f"{field}: there is no tier {number} in {settings.currency}")
     for name, lowest in unverified.items():
-        if lowest:
-            for field, number in named.items():
-                if any(getattr(own[lowest], limit) > getattr(own[number], limit) for limit in _LIMITS):
-                    raise ValueError(
-                        f"{name}: must be the lowest tier, but has a higher limit than the tier of {field}"
-                    )
-            named[name] = lowest
+        if not lowest:
+            continue
+        for field, number in named.items():
+            if any(getattr(own[lowest], limit) > getattr(own[number], limit) for limit in _LIMITS):
+                raise ValueError(f"{name}: must be the lowest tier, but has a higher limit than the tier of {field}")
+        named[name] = lowest
 
 
 def default_tier(store: LedgerStore, ledger: int, request_id: bytes) -> int:

@@ -142,20 +142,15 @@ def for_other_wallets(
     store: LedgerStore, update: ledger_pb2.AccountUpdate, wallets_of: Callable[[LedgerStore, int], list[int]]
 ) -> Iterator[ledger_pb2.AccountUpdate]:
     """Yield the updates that extend a new freeze to the person's other wallets, or that end that same freeze."""
-    account, add, remove = (
-        update.account_number,
-        update.change_flags.add & _FROZEN,
-        update.change_flags.remove & _FROZEN,
-    )
-    if add == remove:
+    account, change = update.account_number, update.change_flags
+    flags = ledger_pb2.FlagChange(add=change.add & _FROZEN, remove=change.remove & _FROZEN)
+    if flags.add == flags.remove:
         return
     freeze = freeze_of(store, account)
     for wallet in wallets_of(store, account):
-        if not is_closed(store, account) and (
-            add or (freeze and freeze.time_ns and freeze == freeze_of(store, wallet))
-        ):
+        applies = flags.add or (freeze and freeze.time_ns and freeze == freeze_of(store, wallet))
+        if applies and not is_closed(store, account):
             request_id = derived_id(int.from_bytes(update.request_id), "other wallet", wallet).to_bytes(16)
-            flags = ledger_pb2.FlagChange(add=add, remove=remove)
             yield ledger_pb2.AccountUpdate(request_id=request_id, account_number=wallet, change_flags=flags)
 
 
@@ -169,27 +164,23 @@ def freeze_records(
     """
     for update in updates:
         account = update.account_number
-        freezes = update.change_flags.add & _FROZEN or (update.set_flags & _FROZEN and not _is_staffs(store, account))
-        if (
-            freezes
-            and 0 < account <= store.accounts_total
-            and not (freeze.role == CARE and is_above_care(store, account))
-        ):
+        if not 0 < account <= store.accounts_total:
+            continue
+        freezes = update.change_flags.add & _FROZEN or (update.set_flags & _FROZEN and not _by_staff(store, account))
+        if freezes and not (freeze.role == CARE and is_above_care(store, account)):
             yield FREEZE.put(account, freeze, author=person or None)
 
 
-def _is_staffs(store: LedgerStore, account: int) -> bool:
+def _by_staff(store: LedgerStore, account: int) -> bool:
     return (freeze := freeze_of(store, account)) is not None and freeze.role != BUSINESS
 
 
-# Prevents a business from unfreezing an account that the operator wants frozen.
-#
-# The ledger has one frozen flag, whoever set it. When an operator sets or clears that flag, a business that had frozen
-# the account therefore loses its right to unfreeze it.
-
-
 def takeovers(store: LedgerStore, commands: Iterable[raft_pb2.Command]) -> Iterator[raft_pb2.Command]:
-    """Yield the commands that end a business's right to unfreeze, to be logged with an operator's flag changes."""
+    """Yield the commands that end a business's right to unfreeze, to be logged with an operator's flag changes.
+
+    The ledger has one frozen flag, whoever set it. When an operator sets or clears that flag, a business that had
+    frozen the account therefore loses its right to unfreeze it.
+    """
     for command in commands:
         change, account = command.change_flags, account_of(command)
         is_touched = command.HasField("set_flags") or (change.add | change.remove) & AccountFlag.FROZEN

@@ -21,7 +21,8 @@ from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import LedgerStore
 
 SHUT = int(AccountFlag.FROZEN | AccountFlag.CLOSED)
-
+CLOSING = RecordType("account_closing", NUMBER_KEY, BYTES)  # empty; each attempt to close the account adds a version
+CLOSING_CHECKS: list[Callable[[LedgerStore, int], None]] = []  # Products add theirs when they are installed.
 _LOCKED = int(AccountFlag.PIN_LOCKED)
 
 
@@ -55,10 +56,6 @@ def account_of(command: raft_pb2.Command) -> int:
     if action == "note_wrong_secret":
         return int.from_bytes(command.note_wrong_secret.payment_id, "big")
     return getattr(getattr(command, action), "account_number", 0) if action else 0
-
-
-CLOSING = RecordType("account_closing", NUMBER_KEY, BYTES)  # empty; each attempt to close the account adds a version
-CLOSING_CHECKS: list[Callable[[LedgerStore, int], None]] = []  # Products add theirs when they are installed.
 
 
 def is_closed(store: LedgerStore, account: int) -> bool:

@@ -36,6 +36,10 @@ FORMER_SECRET_LIFETIME_S_MAX = 30 * 86_400
 TOKEN_LIFETIME_S = 3_600
 KEYS_PAGE = 100
 CREDENTIALS_REMEMBERED_MAX = 10_000
+_TOKEN = re.compile(rf"({KEY_ID_FORM.pattern})\.([0-9]{{1,12}})\.[0-9a-f]{{40}}")
+_OF_KEY = "key/"  # cannot collide with a name in a certificate, which never contains a slash
+_NS = 1_000_000_000
+_NEVER_NS = 1 << 63
 
 
 class BoundAccount(Struct, frozen=True):
@@ -101,12 +105,6 @@ def hash_of(secret: str) -> str:
     return hashlib.sha256(b"kibubu api key\x1f" + secret.encode()).hexdigest()
 
 
-_TOKEN = re.compile(rf"({KEY_ID_FORM.pattern})\.([0-9]{{1,12}})\.[0-9a-f]{{40}}")
-_OF_KEY = "key/"  # cannot collide with a name in a certificate, which never contains a slash
-_NS = 1_000_000_000
-_NEVER_NS = 1 << 63
-
-
 @dataclass(frozen=True, slots=True)
 class _Proof:
     key: Key
@@ -124,9 +122,7 @@ class Keys:
         self._versions = (-1, -1)  # Both caches are valid until a key, a business account or an account handle changes.
 
     def check(self, credential: Credential) -> Key | None:
-        """Return the key that the credential authenticates, or None if it is wrong or expired, or the key is
-        revoked.
-        """
+        """Return the key that the credential authenticates, or None if it is wrong, expired or revoked."""
         self._forget_if_stale()
         shown = (credential.key_id, credential.secret, credential.token)
         proof = self._proofs.get(shown)
@@ -150,7 +146,7 @@ class Keys:
 
     def business_of(self, account_number: int) -> str:
         """Return the name of the business that owns the account, or "" if no business does."""
-        owned = BUSINESS_ACCOUNT.read(self._store, account_number)
+        owned = self.business_account(account_number)
         return owned.business if owned is not None else ""
 
     def business_account(self, account_number: int) -> BusinessAccount | None:

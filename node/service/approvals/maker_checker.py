@@ -38,6 +38,14 @@ class State(Enum):
     EXPIRED = auto()
 
 
+STATES = {
+    State.PENDING: pb.PROPOSAL_STATE_WAITS,
+    State.APPROVED: pb.PROPOSAL_STATE_APPROVED,
+    State.REJECTED: pb.PROPOSAL_STATE_REFUSED,
+    State.EXPIRED: pb.PROPOSAL_STATE_LAPSED,
+}
+
+
 class Objection(Flag):
     """The rules that a decision breaks. The empty set allows the decision."""
 
@@ -175,14 +183,6 @@ def id_in(request_id: str) -> int:
     """Return the 128-bit ID that the text gives in hexadecimal, with or without hyphens, or 0 if it gives none."""
     digits = request_id.replace("-", "")
     return int(digits, 16) if re.fullmatch("[0-9a-fA-F]{32}", digits) else 0
-
-
-STATES = {
-    State.PENDING: pb.PROPOSAL_STATE_WAITS,
-    State.APPROVED: pb.PROPOSAL_STATE_APPROVED,
-    State.REJECTED: pb.PROPOSAL_STATE_REFUSED,
-    State.EXPIRED: pb.PROPOSAL_STATE_LAPSED,
-}
 
 
 def pending_approvals(store: LedgerStore, policies: Iterable[Policy], now_ns: int) -> pb.ListApprovalsResponse:

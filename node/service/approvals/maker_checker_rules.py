@@ -28,9 +28,7 @@ from node.ledger.columns import AccountFlag, Column
 from node.ledger.documents import KIND_FORM
 from node.ledger.records import TRANSFER, TransferFlag
 from node.payments.document_rules import check_only_key, parse_toml
-from node.service.fraud import thresholds as fraud_mode
-from node.service.fraud import thresholds as fraud_thresholds
-from node.service.fraud.thresholds import thresholds_from, thresholds_in_force
+from node.service.fraud import thresholds
 from node.service.limits import ALLOWANCE_USES_MAX
 from node.service.records.codecs import TEXT, TEXT_KEY
 from node.service.records.in_force import InForce
@@ -52,6 +50,11 @@ _MOVE_MONEY = ("allowances", "interest", "job", "overdraft", "protection", "qr",
 _BOUNDED, _LOCKED = int(AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS), int(AccountFlag.PIN_LOCKED)
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 
+ALLOWANCES_KIND = "allowances"
+FLOAT, REVERSAL, BULK = NAMES = "float", "reversal", "bulk"
+# One line for each use, by day, currency, allowance and person.
+_ALLOWANCE_USES = RecordType("allowance_uses", TEXT_KEY, TEXT)
+
 
 @dataclass(frozen=True, slots=True)
 class MakerCheckerSetting:
@@ -69,9 +72,8 @@ class MakerCheckerSetting:
 
 def parse_setting(body: bytes) -> MakerCheckerSetting:
     """Parse a `two_persons` document. Raise ValueError, naming the field and the rule, if it is invalid."""
-    table = parse_toml(body)
     found = {}
-    for name, values in table.items():
+    for name, values in parse_toml(body).items():
         if name not in ("documents", *_NAMES):
             raise ValueError(f"{name}: unknown field; must be documents, accounts or transfers")
         if not isinstance(values, list) or not all(isinstance(value, str) for value in values):
@@ -88,8 +90,7 @@ def parse_setting(body: bytes) -> MakerCheckerSetting:
 def check_document(key: str, body: bytes, kinds: frozenset[str]) -> str:
     """Validate a `two_persons` document against the known document kinds, and return its key. Raises ValueError."""
     check_only_key(key, KEY)
-    unknown = parse_setting(body).documents - kinds
-    if unknown:
+    if unknown := parse_setting(body).documents - kinds:
         raise ValueError(f"documents: may contain only {', '.join(sorted(kinds))}, not {min(unknown)!r}")
     return KEY
 
@@ -103,7 +104,7 @@ class MakerCheckerRules:
     def __init__(self, store: LedgerStore) -> None:
         self._store = store
         self._in_force = InForce(store, KIND, KEY, lambda one: parse_setting(one.body), MakerCheckerSetting())
-        self._thresholds = thresholds_in_force(store)
+        self._thresholds = thresholds.thresholds_in_force(store)
 
     def of_document(self, put: raft_pb2.PutDocument) -> bool:
         if put.kind == KIND:
@@ -112,11 +113,11 @@ class MakerCheckerRules:
             return True
         if put.kind in _MOVE_MONEY:
             return self.of_api_key()
-        if put.kind == fraud_mode.MODE_KIND:  # Watch mode disables every threshold.
-            return fraud_thresholds.KIND in self._in_force().documents
-        if put.kind != fraud_thresholds.KIND:
+        if put.kind == thresholds.MODE_KIND:  # Watch mode disables every threshold.
+            return thresholds.KIND in self._in_force().documents
+        if put.kind != thresholds.KIND:
             return False
-        before, after = self._thresholds(), thresholds_from(put.body)
+        before, after = self._thresholds(), thresholds.thresholds_from(put.body)
         ledgers = {ledger for ledger, _, _ in (*before.currencies, *after.currencies)}
         ledgers |= {one.number for one in (*self._store.currencies, CURRENCIES[current_operator().currency])}
         return any(after.one_analyst_max_minor(one) > before.one_analyst_max_minor(one) for one in ledgers)
@@ -149,22 +150,21 @@ class MakerCheckerRules:
         ):
             return True
         # Unlocking counts, because anyone who can reset the three tries repeatedly will find the PIN.
-        sets_pin = change in ("set_pin", "reset_pin") and not self.has_no_past(update.account_number)
-        return PIN in policy and (sets_pin or bool(cleared & _LOCKED))
+        sets_pin = change in ("set_pin", "reset_pin") and self.of_later_pin(update.account_number)
+        return sets_pin or (PIN in policy and bool(cleared & _LOCKED))
 
     def of_later_pin(self, number: int) -> bool:
-        """Return whether setting the PIN of this existing account needs a second approver."""
-        return PIN in self._in_force().accounts and not self.has_no_past(number)
+        """Return whether setting the PIN of this existing account needs a second approver.
 
-    def has_no_past(self, number: int) -> bool:
-        """Return whether the account has never had a PIN or a transfer, so that a first PIN gives access to nothing."""
+        It does not if the account has never had a PIN or a transfer, because a first PIN then gives access to nothing.
+        """
+        if PIN not in self._in_force().accounts:
+            return False
         row = self._store.columns[number]
-        return not row[Column.PIN_VERIFIER_0 : Column.PIN_VERIFIER_1 + 1].any() and not int(row[Column.LAST_REFERENCE])
+        return bool(row[Column.PIN_VERIFIER_0 : Column.PIN_VERIFIER_1 + 1].any() or row[Column.LAST_REFERENCE])
 
     def of_transfers(self, packed: bytes) -> Marks | None:
-        """Return a mask of the transfers that need a second approver, with their linked chains, or None if none
-        does.
-        """
+        """Return a mask of the transfers that need a second approver, with their chains, or None if none does."""
         policy = self._in_force().transfers
         if not policy:
             return None
@@ -173,22 +173,6 @@ class MakerCheckerRules:
         may_owe = self._store.columns[debits, Column.FLAGS] & _BOUNDED == 0
         marked = np.where(may_owe, ISSUE in policy, OTHER in policy) & (transfers["flags"] & _ENDS == 0)
         return whole_chains(marked, transfers["flags"]) if marked.any() else None
-
-
-# Daily allowances: how much money one console user may move without a second approver.
-#
-# The limit is a daily total, so splitting a large amount into small ones gains nothing. The document `allowances` has a
-# currency as its key:
-#
-#     float = 50000      e-money that is issued or redeemed
-#     reversal = "500"   reversals that their maker approves
-#     bulk = 0           batches that their maker approves
-
-ALLOWANCES_KIND = "allowances"
-ALLOWANCE_USES = RecordType(
-    "allowance_uses", TEXT_KEY, TEXT
-)  # one line for each use, by day, currency, allowance and person
-FLOAT, REVERSAL, BULK = NAMES = "float", "reversal", "bulk"
 
 
 class Use(NamedTuple):
@@ -202,9 +186,8 @@ class Use(NamedTuple):
 
 def allowances_from(body: bytes, currency: Currency) -> dict[str, int]:
     """Parse an `allowances` document into amounts in minor units. Raise ValueError if it is invalid."""
-    table = parse_toml(body)
     found = {}
-    for name, amount in table.items():
+    for name, amount in parse_toml(body).items():
         if name not in NAMES:
             raise ValueError(f"{name[:40]}: unknown allowance; must be one of {', '.join(NAMES)}")
         try:
@@ -224,7 +207,15 @@ def check_allowances_document(key: str, body: bytes) -> str:
 
 
 class Allowances:
-    """Checks and records each console user's use of the daily allowances."""
+    """Checks and records each console user's use of the daily allowances.
+
+    The limit is a daily total, so splitting a large amount into small ones gains nothing. The document `allowances` has
+    a currency as its key:
+
+        float = 50000      e-money that is issued or redeemed
+        reversal = "500"   reversals that their maker approves
+        bulk = 0           batches that their maker approves
+    """
 
     def __init__(self, store: LedgerStore, admission: Admission, time_ns: Callable[[], int]) -> None:
         self._store, self._admission, self._time_ns = store, admission, time_ns
@@ -238,19 +229,15 @@ class Allowances:
         transaction = Transaction(self._store, self._time_ns(), person)
         day = currency.clock.date_of(transaction.now_ns)
         key = f"{day}/{currency.letters}/{use.allowance}/{_short(person_key(person).encode())}"
-        lines, line = (
-            (transaction.read(ALLOWANCE_USES, key) or "").splitlines(),
-            f"{_short(use.use_id)} {use.amount_minor}",
-        )
+        lines = transaction.read_or_empty(_ALLOWANCE_USES, key).splitlines()
+        line = f"{_short(use.use_id)} {use.amount_minor}"
         if line in lines:
             return True
-        total_minor = use.amount_minor + sum(int(one.split()[1]) for one in lines)
-        if (
-            total_minor > allowances_from(document.body, currency).get(use.allowance, 0)
-            or len(lines) >= ALLOWANCE_USES_MAX
-        ):
+        left_minor = allowances_from(document.body, currency).get(use.allowance, 0)
+        left_minor -= sum(int(one.split()[1]) for one in lines)
+        if use.amount_minor > left_minor or len(lines) >= ALLOWANCE_USES_MAX:
             return False
-        transaction.put(ALLOWANCE_USES, key, "\n".join([*lines, line]))
+        transaction.put(_ALLOWANCE_USES, key, "\n".join([*lines, line]))
         if not dry_run and not await transaction.commit(self._admission):
             raise NotAppliedError("another request of yours is in progress; nothing was applied, so try again")
         return True

@@ -13,6 +13,7 @@ import hashlib
 import re
 import zlib
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from copy import deepcopy
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import chain, islice, pairwise
@@ -149,10 +150,7 @@ class Proposals:
         self, store: LedgerStore, admission: Admission, time_ns: Callable[[], int] = sources.time_ns,
         policies: Sequence[Policy] = (),
     ) -> None:  # fmt: skip
-        """`policies` are the products' policies.
-
-        They are needed to show and decide proposals, but not to create them.
-        """
+        """`policies` are the products' policies, which are needed only to show and decide proposals."""
         self._store, self._admission, self._time_ns = store, admission, time_ns
         self._policies = {one.name: one for one in (*policies, *BUILT_IN) if isinstance(one, ProposalPolicy)}
 
@@ -177,7 +175,7 @@ class Proposals:
         own = hashlib.blake2b(content + transfers + policy.encode(), digest_size=5).hexdigest()
         days = [f"{_day(self._time_ns() - ago * _DAY_NS)}-{own}" for ago in (0, 1)]
         proposal_id = next((one for one in days if PROPOSAL.version(self._store, one)), days[0])
-        applied = [self._as_it_will_be(command, proposal_id, number) for number, command in enumerate(commands)]
+        applied = [self._as_applied(command, proposal_id, number) for number, command in enumerate(commands)]
         proposed = raft_pb2.Proposed(commands=applied, transfers=transfers, policy=policy)
         body = zlib.compress(proposed.SerializeToString(deterministic=True))
         if len(body) > BODY_BYTES_MAX:
@@ -186,14 +184,12 @@ class Proposals:
             )
         return proposal_id, write_once(PROPOSAL, proposal_id, body, maker, PROPOSAL.name)
 
-    def _as_it_will_be(self, command: raft_pb2.Command, proposal_id: str, number: int) -> raft_pb2.Command:
+    def _as_applied(self, command: raft_pb2.Command, proposal_id: str, number: int) -> raft_pb2.Command:
         """Give a command its own request ID. A write replaces only the current version, which the checker sees."""
-        copy = raft_pb2.Command()
-        copy.CopyFrom(command)
+        copy = deepcopy(command)
         copy.request_id = derived_request_id(PROPOSAL.name, "does", proposal_id, str(number))
-        if copy.WhichOneof("action") == "put_document" and not copy.put_document.HasField("replaces_version"):
-            before = self._store.document(copy.put_document.kind, copy.put_document.key)
-            copy.put_document.replaces_version = before.version if before is not None else 0
+        if copy.HasField("put_document") and not (put := copy.put_document).HasField("replaces_version"):
+            put.replaces_version = self._store.document_version(put.kind, put.key)
         return copy
 
     async def propose_transfers(self, maker: str, transfers: bytes) -> tuple[str, Status]:
@@ -355,13 +351,11 @@ def _day(time_ns: int) -> str:
 
 def _by_both(command: raft_pb2.Command, checker: str) -> raft_pb2.Command:
     """Name both the maker and the checker as the author of a record."""
-    if command.WhichOneof("action") != "put_document":
-        return command
-    copy = raft_pb2.Command()
-    copy.CopyFrom(command)
     both = f"{command.put_document.author} and {checker}"
-    if len(both.encode()) <= AUTHOR_BYTES_MAX:
-        copy.put_document.author = both
+    if not command.HasField("put_document") or len(both.encode()) > AUTHOR_BYTES_MAX:
+        return command
+    copy = deepcopy(command)
+    copy.put_document.author = both
     return copy
 
 

@@ -13,7 +13,7 @@ import numpy as np
 from kibubu.config.v1 import config_pb2
 from kibubu.raft.v1 import raft_pb2
 
-from kibubu_client.currencies import BY_NUMBER, CURRENCIES
+from kibubu_client.currencies import BY_NUMBER, CURRENCIES, currency_of_ledger
 from node.ledger import usage
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.records import TRANSFER, Records, TransferFlag
@@ -119,7 +119,7 @@ def _of_update(store: LedgerStore, kind: str, action: Any, other_wallets: list[i
 
 
 def _of_new_account(store: LedgerStore, new: raft_pb2.CreateAccount) -> Summary:
-    currency = BY_NUMBER[new.ledger].letters if new.ledger in BY_NUMBER else str(new.ledger)
+    currency = currency_of_ledger(new.ledger).letters
     lines = [new.name, currency, f"tier {new.tier}", *(f"{one.key}:{one.value}" for one in new.handles)]
     numbers = [Fact("Phone" if one.key == "msisdn" else one.key.capitalize(), one.value) for one in new.handles]
     tier = Fact("Tier", "; ".join(_tier(store, new.tier).splitlines()) if new.tier else "No limit")

@@ -128,19 +128,21 @@ def check_person(keys: Keys, operation: Operation, decision: Decision.ValueType,
     ):
         sentence = f"{person} has seen a secret of the requesting API key, so another person must approve"
         raise RefusedError(REASON_FORBIDDEN, CREDENTIAL, sentence)
-    if decision == DECISION_APPROVE and key is not None and _is_in_one_hand(keys, operation, key):
+    if decision == DECISION_APPROVE and key is not None and _share_a_holder(keys, operation, key):
         sentence = (
             "one person has seen the secrets of both this API key and the requesting key, so another key must approve"
         )
         raise RefusedError(REASON_FORBIDDEN, CREDENTIAL, sentence)
 
 
-def _is_in_one_hand(keys: Keys, operation: Operation, key: Key) -> bool:
+def _share_a_holder(keys: Keys, operation: Operation, key: Key) -> bool:
     """Return whether one of the business's people has seen the secrets of both keys.
 
     Operators do not count, because they often create both keys. The maker's name counts, because a person who is
     invited again gets a new key.
     """
-    hands = keys.secret_holders(key.key_id)
-    is_of_maker = len(hands) > 1 and any(is_same_person(operation.maker, one) for one in keys.secret_makers(key.key_id))
-    return is_of_maker or not hands.isdisjoint(keys.secret_holders(operation.key_id))
+    holders = keys.secret_holders(key.key_id)
+    is_of_maker = len(holders) > 1 and any(
+        is_same_person(operation.maker, one) for one in keys.secret_makers(key.key_id)
+    )
+    return is_of_maker or not holders.isdisjoint(keys.secret_holders(operation.key_id))

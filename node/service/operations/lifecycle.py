@@ -1,6 +1,7 @@
 """Implements the life cycle of every operation: creation, optional approval, advancing, and a single ending.
 
 Operations count towards their API key's daily spending limit, with one record for each key, currency and local day.
+An operation is counted in the log entry that accepts it. Any amount that it does not finally move is credited back.
 
 Nothing here awaits. Each step writes to the transaction of the current batch.
 """
@@ -12,7 +13,6 @@ from collections.abc import Container, Mapping
 
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
-from kibubu.business.v1.common_pb2 import REASON_RATE_LIMITED
 from kibubu.business.v1.keys_pb2 import Key
 from kibubu.business.v1.operations_pb2 import Operation
 
@@ -26,39 +26,27 @@ from node.service.records.codecs import DECIMAL, TEXT_KEY
 from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import LedgerStore
 
-# Enforces an API key's daily spending limit, with one record for each key, currency and local day.
-#
-# An operation is counted in the log entry that accepts it. Any amount that it does not finally move is credited back.
-
 SPENDING = RecordType("api-key-spending", TEXT_KEY, DECIMAL)  # in minor units
+_NOTHING = Next()
+_TRANSIENT = frozenset({common.REASON_RATE_LIMITED, common.REASON_UNAVAILABLE})
+_MALFORMED = frozenset({common.REASON_INVALID, common.REASON_MISSING, common.REASON_TOO_LARGE, common.REASON_FORBIDDEN})
 
 
-def _key_of(operation: Operation) -> str:
+def _spending_key(operation: Operation) -> str:
     currency = operation.spending.currency
     # The key ID alone could fill a record key.
     short_id = hashlib.blake2b(operation.key_id.encode(), digest_size=16).hexdigest()
     return f"{short_id}/{currency}/{clock_of(currency).day_number(operation.create_time_ns)}"
 
 
-def count_spending(draft: Draft, key: Key, operation: Operation) -> None:
-    name, currency = _key_of(operation), operation.spending.currency
+def _count_spending(draft: Draft, key: Key, operation: Operation) -> None:
+    name, currency = _spending_key(operation), operation.spending.currency
     sum_minor = draft.read_or_empty(SPENDING, name) + operation.spending.amount_minor
     if currency in key.daily_max_minor and sum_minor > key.daily_max_minor[currency]:
         wait_ns = clock_of(currency).midnight_ns(draft.now_ns, 1) - draft.now_ns
         sentence = "exceeds what is left of this API key's daily limit"
-        raise RefusedError(REASON_RATE_LIMITED, "amount_minor", sentence, retry_after_s=-(-wait_ns // NS))
+        raise RefusedError(common.REASON_RATE_LIMITED, "amount_minor", sentence, retry_after_s=-(-wait_ns // NS))
     draft.put(SPENDING, name, sum_minor)
-
-
-def give_back_spending(draft: Draft, operation: Operation, amount_minor: int) -> None:
-    """Credit an unspent amount back to the day on which it was counted."""
-    name = _key_of(operation)
-    draft.put(SPENDING, name, draft.read_or_empty(SPENDING, name) - amount_minor)
-
-
-_NOTHING = Next()
-_PASSING = frozenset({common.REASON_RATE_LIMITED, common.REASON_UNAVAILABLE})
-_MALFORMED = frozenset({common.REASON_INVALID, common.REASON_MISSING, common.REASON_TOO_LARGE, common.REASON_FORBIDDEN})
 
 
 class OperationBatch(Draft):
@@ -96,7 +84,7 @@ class Lifecycle:
             step = self._begin(draft, key, operation)
         except RefusedError as error:
             reason, is_of_key = error.refusal.reason, error.refusal.field == parties.CREDENTIAL
-            if is_of_key or reason in _PASSING or (reason in _MALFORMED and not keeps_refusals):
+            if is_of_key or reason in _TRANSIENT or (reason in _MALFORMED and not keeps_refusals):
                 raise
             draft.rollback(savepoint)
             error.record(draft)
@@ -116,7 +104,7 @@ class Lifecycle:
         step = kind.begin(draft, key, operation)
         spends = operation.HasField("spending")
         if spends:
-            count_spending(draft, key, operation)
+            _count_spending(draft, key, operation)
         if stored.is_final(operation):
             return _NOTHING
         if operation.wait == pb.WAIT_APPROVAL or (spends and approvals.is_needed(key, operation)):
@@ -179,7 +167,8 @@ def _fail(operation: Operation, error: RefusedError) -> None:
 def _save(draft: OperationBatch, operation: Operation, step: Next, counted_minor: int) -> None:
     operation_id, is_final = operation.operation_id, stored.is_final(operation)
     if unspent_minor := counted_minor - operation.spending.amount_minor:
-        give_back_spending(draft, operation, unspent_minor)
+        name = _spending_key(operation)  # The amount goes back to the day on which it was counted.
+        draft.put(SPENDING, name, draft.read_or_empty(SPENDING, name) - unspent_minor)
     if is_final:
         operation.end_time_ns, operation.wait = draft.now_ns, pb.WAIT_UNSPECIFIED
     draft.put_operation(operation, if_changed=True)

@@ -21,5 +21,5 @@ PAYMENTS_IN_FLIGHT_MAX = 1_024  # across all businesses; the rest of the payment
 QUEUED_CHANGES_MAX = 8 * 1_024  # changes queued for the next batches
 ROUND_CHANGES_MAX = 512  # submissions and decisions per batch; as many operations are also advanced
 ROUND_BYTES_MAX = 512 * 1_024  # a batch accepts no more beyond this; a log entry holds twice as much
-CONDITIONS_IN_LOOK_MAX = 256
+CONDITIONS_IN_POLL_MAX = 256
 VALIDATED_AT_ONCE_MAX = 32  # payments per business that may await one payee's validation

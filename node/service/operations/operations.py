@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import functools
 import hashlib
 import hmac
 from collections import Counter
 from collections.abc import Callable, Sequence
-from functools import partial
+from functools import lru_cache, partial
 from typing import TypeVar
 
 from kibubu.business.v1 import common_pb2 as common
@@ -231,12 +230,11 @@ def _refuse(error: RefusedError, _: OperationBatch) -> tuple[Key, Answer]:
     raise error
 
 
-# Distinguishes a retry from a different request that reuses the same idempotency key.
-#
-# The content hash is keyed, because an order may contain a code that is short enough to guess from a plain hash.
-
-
 def content_hash_of(submission: Submission, pin_key: bytes) -> bytes:
+    """Return the hash that distinguishes a retry from a different request with the same idempotency key.
+
+    It is keyed, because an order may contain a code that is short enough to guess from a plain hash.
+    """
     order = b"" if submission.is_content_whole else submission.order.SerializeToString(deterministic=True)
     hash_key, key_id = _hash_key(pin_key)
     content = b"%d:%b%b" % (len(order), order, submission.content)
@@ -254,7 +252,7 @@ def is_repeat(ring: KeyRing, first: Operation, submission: Submission) -> bool:
     return first.order == submission.order
 
 
-@functools.lru_cache(KEYS_MAX)
+@lru_cache(KEYS_MAX)
 def _hash_key(pin_key: bytes) -> tuple[bytes, bytes]:
     """Derive the hash key from a PIN key. Return it with its ID, which is appended to each hash."""
     hash_key = hmac.digest(pin_key, b"kibubu operations", "sha256")

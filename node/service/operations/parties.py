@@ -31,6 +31,7 @@ from node.service.statements.customer_statements import NUMBER_KEYS
 
 CREDENTIAL = "credential"  # the field of every refusal that concerns the API key itself
 BANK_ACCOUNT, BILLER_ACCOUNT, SENDER = "bank_account", "biller_account", "outside_sender"  # kinds of outside parties
+BY_CONSENT = "consent"  # the kind of party that stands for the account of an active mandate or link
 _OUTSIDE_KINDS: dict[int, str] = {PaymentKind.PAY_UTILITY: BILLER_ACCOUNT, PaymentKind.SEND_TO_WALLET: "msisdn"}
 _SHOWN = (*BUSINESS_KEYS, "msisdn", "walletid")
 _HANDLES = {"short_code": BUSINESS_KEYS, **{kind: (kind,) for kind in _SHOWN}}
@@ -143,9 +144,6 @@ def shown_to(key: Key, consent: Consent) -> Consent:
     if RIGHT_COLLECT not in key.rights:
         consent.code = ""
     return consent
-
-
-BY_CONSENT = "consent"  # the kind of party that stands for the account of an active mandate or link
 
 
 class Delegation(NamedTuple):

@@ -11,7 +11,6 @@ import dataclasses
 import unicodedata
 from datetime import date
 
-from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.common_pb2 import REASON_INVALID
 from kibubu.business.v1.operations_pb2 import Operation, Transaction
 from kibubu.payments.v1.payments_pb2 import Payment
@@ -21,7 +20,7 @@ from msgspec.structs import replace
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import Column
 from node.ledger.statuses import PaymentKind, PaymentStatus
-from node.payments.kinds import KINDS, KindTerms, terms_for_payee
+from node.payments.kinds import KINDS, terms_for_payee
 from node.payments.plan import content_hash
 from node.service.operations.personal_data import current_name
 from node.service.operations.refusals import RefusedError, refused_by
@@ -32,10 +31,14 @@ from node.service.payments.order import Order, Posting, Request
 from node.service.payments.stages.validation import refusal_of_parties
 from node.service.payments.view import LedgerView
 
+_YEARS = range(1970, 2200)  # Times in these years fit into 64 bits.
+_FLAGS = int(Column.FLAGS)
+
 
 def content_hash_of(operation: Operation) -> int:
     if operation.request_number:  # the hash of any payment request, by which the feed links a refused payment to it
-        return operation_hash(operation)
+        made, reference = operation.transaction, reference_beginning(operation.transaction.reference)
+        return request_payment_hash(operation.operation_id, made.payer.number, 0, made.currency, reference)
     return int.from_bytes(operation.operation_id[:8], "big")
 
 
@@ -47,7 +50,7 @@ def order_of(view: LedgerView, operation: Operation, payment_id: int) -> Order |
 
 def _order(view: LedgerView, operation: Operation, payment_id: int) -> Order | PaymentStatus:
     transaction = operation.transaction
-    terms, payer_account = terms_of_transaction(transaction), transaction.payer.account_number
+    terms, payer_account = terms_for_payee(transaction.kind, transaction.payee.kind), transaction.payer.account_number
     first_id, content_hash = int.from_bytes(operation.operation_id, "big"), content_hash_of(operation)
     if terms.reference_is_payment or terms.ends_abroad or terms.has_outside_party:
         make = _outgoing if terms.has_outside_party else _remittance if terms.ends_abroad else _reversal
@@ -72,10 +75,6 @@ def _order(view: LedgerView, operation: Operation, payment_id: int) -> Order | P
         posting=Posting(first_id=first_id),
         whole_reference=transaction.reference,
     )
-
-
-def terms_of_transaction(transaction: Transaction) -> KindTerms:
-    return terms_for_payee(transaction.kind, transaction.payee.kind)
 
 
 def outgoing_payment(transaction: Transaction) -> Payment:
@@ -125,24 +124,11 @@ def _reversal(view: LedgerView, operation: Operation, payment_id: int) -> Order 
     return PaymentStatus.PAYER_NOT_FOUND if is_foreign else order
 
 
-def operation_hash(operation: Operation) -> int:
-    """Return `payment_hash(request_of(operation), 0)` without building the request."""
-    made = operation.transaction
-    return request_payment_hash(
-        operation.operation_id, made.payer.number, 0, made.currency, reference_beginning(made.reference)
-    )
-
-
 def request_payment_hash(
     pay_request_id: bytes, payer_msisdn: str, amount_minor: int, currency: str, reference: str
 ) -> int:
     number = f"{int.from_bytes(pay_request_id, 'big'):032x}"
     return content_hash(PaymentKind.PAY_REQUEST, payer_msisdn, number, amount_minor, currency, reference)
-
-
-_YEARS = range(1970, 2200)  # Times in these years fit into 64 bits.
-
-_FLAGS = int(Column.FLAGS)
 
 
 def check_currency(view: LedgerView, currency: str) -> None:
@@ -160,10 +146,10 @@ def with_plain_spaces(text: str) -> str:
     return "".join(" " if unicodedata.category(character) == "Zs" else character for character in text)
 
 
-def check_possible(view: LedgerView, transaction: pb.Transaction, now_ns: int) -> None:
+def check_possible(view: LedgerView, transaction: Transaction, now_ns: int) -> None:
     """Raise RefusedError if the payment could never succeed, so that nobody is asked to approve it."""
     payer, payee = transaction.payer.account_number, transaction.payee.account_number
-    terms, columns = terms_of_transaction(transaction), view.store.columns
+    terms, columns = terms_for_payee(transaction.kind, transaction.payee.kind), view.store.columns
     if payer == payee:
         raise refused_by(PaymentStatus.PAYER_IS_PAYEE)
     if terms.payer_kinds and view.parties.kind_of(payer) not in terms.payer_kinds:
@@ -171,10 +157,8 @@ def check_possible(view: LedgerView, transaction: pb.Transaction, now_ns: int) -
     of_payee = [columns.item(payee, _FLAGS), view.parties.kind_of(payee)]
     if status := refusal_of_parties(view, terms, columns.item(payer, _FLAGS), of_payee):
         raise refused_by(status)
-    kind, tariff = (
-        terms.priced_as or terms.kind,
-        view.tariffs.in_force(view.tariffs.ledger_of(transaction.currency), now_ns),
-    )
+    kind = terms.priced_as or terms.kind
+    tariff = view.tariffs.in_force(view.tariffs.ledger_of(transaction.currency), now_ns)
     if tariff is None or kind not in tariff.tables:
         raise refused_by(PaymentStatus.TARIFF_MISSING)
     if tariff.fee(kind, transaction.amount_minor) is None:

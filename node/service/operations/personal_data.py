@@ -30,6 +30,10 @@ from node.storage.books.personal_data import Fields
 Named = Operation | Consent | Bill | BatchRow | StoredConsent | StoredBill | StoredBatchPart
 N = TypeVar("N", bound=Named)
 _CUSTOMER = int(AccountKind.CUSTOMER)
+_NOTES = (
+    "order.change_account.status_note", "order.change_account.holder_note",
+    "account.status_note", "account.holder.note",
+)  # fmt: skip
 
 
 def is_looked_up(store: LedgerStore, account: int) -> bool:
@@ -104,18 +108,12 @@ def _parties(record: Named) -> Sequence[Party]:
     return _parties(record.consent if isinstance(record, StoredConsent) else record.bill)
 
 
-# Stores what a business's request says about people apart from its operation, encrypted with their keys.
-#
-# Few operations have such details, so the others are read and written without any decryption.
-
-_NOTES = (
-    "order.change_account.status_note", "order.change_account.holder_note",
-    "account.status_note", "account.holder.note",
-)  # fmt: skip
-
-
 class Details(JsonRecord, frozen=True):
-    """An operation's personal details. A text belongs to the given account or, if that is 0, to the registration."""
+    """An operation's personal details. A text belongs to the given account or, if that is 0, to the registration.
+
+    They are stored apart from the operation, encrypted with their people's keys. Few operations have such details, so
+    the others are read and written without any decryption.
+    """
 
     registration_id: bytes
     payer_account: int = 0

@@ -29,8 +29,12 @@ from node.service.payments.view import LedgerView
 from node.service.records.record_type import long_read
 from node.storage.books.ledger_store import StoredPayment
 
+_NEVER_NS = 1 << 63
+
 
 class Transactions:
+    """Converts the ledger's payments into the transactions that the API shows."""
+
     def __init__(self, view: LedgerView) -> None:
         self._view = view
         self._payments = StoredPayments(view)
@@ -107,9 +111,6 @@ class Transactions:
         return operation
 
 
-_FOR_EVER_NS = 1 << 63
-
-
 class OperationReader:
     def __init__(self, view: LedgerView) -> None:
         self._view, self._store = view, view.store
@@ -161,7 +162,7 @@ class OperationReader:
             raise RefusedError(common.REASON_INVALID, "business", "is not a valid business name")
         if key is not None and not (request.only_awaiting_approval and RIGHT_APPROVE in key.rights):
             parties.require(key, RIGHT_READ)
-        from_ns, to_ns = request.from_time_ns, request.to_time_ns or _FOR_EVER_NS
+        from_ns, to_ns = request.from_time_ns, request.to_time_ns or _NEVER_NS
         offset, count = request.offset, request.count or OPERATIONS_PAGE_DEFAULT
         if not request.only_awaiting_approval:
             listing = Listing(self._store, business, self._account(key, request))

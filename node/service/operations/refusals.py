@@ -18,9 +18,7 @@ class RefusedError(Exception):
         self.refusal = Refusal(reason=reason, field=field, sentence=sentence, retry_after_s=retry_after_s)
 
     def record(self, draft: Draft) -> None:
-        """Write any records that must persist although the operation fails at once, such as a count of wrong
-        guesses.
-        """
+        """Write the records that persist although the operation fails at once, such as a count of wrong guesses."""
 
 
 _STATUSES: dict[tuple[Reason.ValueType, str], tuple[P, ...]] = {

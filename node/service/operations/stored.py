@@ -1,7 +1,5 @@
 """Stores operations: their records, their IDs, each account's index, and the transaction that writes a batch.
 
-An ID is derived from the idempotency key in a way that outsiders cannot reproduce. The index is in time order.
-
 An operation's record gets a version when it is created, when the reason for its wait changes, and when it ends.
 """
 
@@ -26,6 +24,9 @@ OPERATION = RecordType(
     "operation", BYTES_KEY, versioned_proto(Operation), is_finished=lambda one: one.state != STATE_PENDING
 )
 ID_BYTES = 16
+AUTHOR = "api"
+ID_SECRET_KEY = "all"
+_PAGES = RecordType("operations-of-account", TEXT_KEY, plain_proto(Page))
 
 
 def operation_id_of(business: str, dialect: str, idempotency_key: str, secret: bytes = b"") -> bytes:
@@ -68,16 +69,12 @@ def of_payment(store: LedgerStore, payment: StoredPayment) -> Operation | None:
     return None
 
 
-# Defines the transaction in which one batch of operations is written.
-#
-# The next batch begins only after this one's log entry is applied. Records that only these batches write are therefore
-# consistent without locks: a batch reads its own writes here, and all earlier writes in the ledger.
-
-AUTHOR = "api"
-
-
 class Draft(Transaction):
-    """A transaction over operations, which can also hold the payment pipeline's claims."""
+    """A transaction over operations, which can also hold the payment pipeline's claims.
+
+    The next batch begins only after this one's log entry is applied. Records that only these batches write are
+    therefore consistent without locks: a batch reads its own writes here, and all earlier writes in the ledger.
+    """
 
     _store: LedgerStore
 
@@ -120,18 +117,6 @@ class Draft(Transaction):
         self._claims -= self._claimed
 
 
-# Derives an operation's ID from its idempotency key, in a way that outsiders cannot reproduce.
-#
-# Daraja receivers check no signature, so only the ID keeps a forged callback out. The hash is keyed with a random
-# secret in the log. The PIN key is unsuitable, because it can be lost and replaced, and a retry must find its operation
-# even then.
-#
-# Release 0.2.0 used an unkeyed hash, and its leaders would not find a keyed ID. The secret is therefore created only
-# once every node runs a newer release, and earlier operations keep their IDs.
-
-ID_SECRET_KEY = "all"
-
-
 class IdSecret(JsonRecord, frozen=True):
     """The secret from which operation IDs are derived. It is written once and never changed."""
 
@@ -143,6 +128,16 @@ ID_SECRET = RecordType("operation_id_secret", TEXT_KEY, versioned_json(IdSecret)
 
 
 class OperationIds:
+    """Derives an operation's ID from its idempotency key, in a way that outsiders cannot reproduce.
+
+    Daraja receivers check no signature, so only the ID keeps a forged callback out. The hash is keyed with a random
+    secret in the log. The PIN key is unsuitable, because it can be lost and replaced, and a retry must find its
+    operation even then.
+
+    Release 0.2.0 used an unkeyed hash, and its leaders would not find a keyed ID. The secret is therefore created only
+    once every node runs a newer release, and earlier operations keep their IDs.
+    """
+
     def __init__(self, store: LedgerStore) -> None:
         self._store = store
         self._secret: IdSecret | None = None
@@ -174,14 +169,6 @@ def has_id_secret(draft: Draft) -> bool:
     return draft.version(ID_SECRET, ID_SECRET_KEY) > 0
 
 
-# Indexes an account's operations in time order.
-#
-# The index is a record with one version for each batch that created operations. Each version stores how many came
-# before it, so a time or an offset is found by binary search.
-
-_PAGES = RecordType("operations-of-account", TEXT_KEY, plain_proto(Page))
-
-
 def _total(page: Page) -> int:
     return page.earlier + len(page.operation_ids)
 
@@ -195,6 +182,12 @@ def add_to_listing(draft: Draft, business: str, account: int, operation_ids: Seq
 
 
 class Listing:
+    """Reads the index of an account's operations, which is in time order.
+
+    The index is a record with one version for each batch that created operations. Each version stores how many came
+    before it, so a time or an offset is found by binary search.
+    """
+
     def __init__(self, store: LedgerStore, business: str, account: int) -> None:
         self._store, self._key = store, f"{business}/{account}"
         self._versions = range(1, _PAGES.version(store, self._key) + 1)

@@ -22,7 +22,7 @@ from node.service.operations import stored
 from node.service.operations.kinds import Next
 from node.service.operations.lifecycle import Lifecycle, OperationBatch
 from node.service.operations.operation_limits import (
-    CONDITIONS_IN_LOOK_MAX,
+    CONDITIONS_IN_POLL_MAX,
     QUEUED_CHANGES_MAX,
     ROUND_BYTES_MAX,
     ROUND_CHANGES_MAX,
@@ -43,15 +43,22 @@ from node.service.supervision import Jobs
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.damage import STORAGE_FAILURES
 
-# Schedules when the leader advances each open operation.
-#
-# The schedule is kept only in memory. A new leader rebuilds it by advancing every open operation once.
-
+_log = logging.getLogger("kibubu.service")
+POLL_S = 0.1
+_AFTER_FAULT_S = 10
+T = TypeVar("T")
+_PAGES = RecordType("operations-open", TEXT_KEY, plain_proto(OpenOperationsPage))
+KEY = "all"
+SPAN_FACTOR, SPAN_MIN = 4, 1_024  # the pages to read hold about this many IDs per open operation, plus this many
+_PAGES_READ_AT_ONCE = 256
 _STALE_TIMES_MIN = 1_024
 
 
 class OperationSchedule:
-    """The times, conditions and running tasks for which the open operations wait."""
+    """The times, conditions and running tasks for which the open operations wait.
+
+    The schedule is kept only in memory. A new leader rebuilds it by advancing every open operation once.
+    """
 
     def __init__(self, on_due: Callable[[], None], on_error: Callable[[Exception], None]) -> None:
         self.backlog: Counter[str] = Counter()  # the number of running tasks, by business
@@ -104,7 +111,7 @@ class OperationSchedule:
 
     def check_conditions(self) -> None:
         """Poll a limited number of conditions in rotation, and wake the operations whose condition is met."""
-        for _ in range(min(len(self._conditions), CONDITIONS_IN_LOOK_MAX)):
+        for _ in range(min(len(self._conditions), CONDITIONS_IN_POLL_MAX)):
             operation_id, is_met = self._conditions.popitem(last=False)
             if is_met():
                 self.wake(operation_id)
@@ -130,16 +137,6 @@ class OperationSchedule:
             task.cancel()
 
 
-_log = logging.getLogger("kibubu.service")
-LOOK_S = 0.1
-_AFTER_FAULT_S = 10
-T = TypeVar("T")
-_PAGES = RecordType("operations-open", TEXT_KEY, plain_proto(OpenOperationsPage))
-KEY = "all"
-SPAN_FACTOR, SPAN_MIN = 4, 1_024  # the pages to read hold about this many IDs per open operation, plus this many
-_PAGES_READ_AT_ONCE = 256
-
-
 class OperationWriter(Writer[OperationBatch]):
     """Commits changes to operations in batches, and advances the operations that are due."""
 
@@ -157,7 +154,7 @@ class OperationWriter(Writer[OperationBatch]):
         self._barrier, self._guard = barrier, guard
         self.agenda = OperationSchedule(self._start, self._report)
         self._open = OpenOperations()
-        self._look_ns = view.time_ns()
+        self._polled_ns = view.time_ns()
         self._task: asyncio.Task[None] | None = None
 
     async def write_all(self, changes: Sequence[Callable[[OperationBatch], T]]) -> list[T | Exception]:
@@ -179,7 +176,7 @@ class OperationWriter(Writer[OperationBatch]):
 
     async def run(self) -> None:
         try:
-            await background.repeat(self.poll, LOOK_S)
+            await background.repeat(self.poll, POLL_S)
         finally:
             self._forget()
             if self._task is not None:
@@ -187,8 +184,8 @@ class OperationWriter(Writer[OperationBatch]):
 
     async def poll(self) -> None:
         self.agenda.check_conditions()
-        self._look_ns = self._view.time_ns()
-        if self._admission.ready_term != self._term or self.agenda.has_due(self._look_ns):
+        self._polled_ns = self._view.time_ns()
+        if self._admission.ready_term != self._term or self.agenda.has_due(self._polled_ns):
             self._start()
 
     async def settle(self) -> None:
@@ -203,17 +200,19 @@ class OperationWriter(Writer[OperationBatch]):
 
     async def _write_while_needed(self) -> None:
         try:
-            await self._take_over()
+            await self._load_schedule()
             # Operations that fall due between two polls join a batch, but do not start one.
-            while self._calls or self.agenda.has_due(self._look_ns):
-                await self._round(OperationBatch(self._view.store, self._view.time_ns(), self._claims, self._open))
-                await self._take_over()
+            while self._calls or self.agenda.has_due(self._polled_ns):
+                await self._write_batch(
+                    OperationBatch(self._view.store, self._view.time_ns(), self._claims, self._open)
+                )
+                await self._load_schedule()
         except Exception as error:
             self._give_up(error)
         finally:
             self._task = None
 
-    async def _take_over(self) -> None:
+    async def _load_schedule(self) -> None:
         while not self._term or self._term != self._admission.ready_term:
             self._forget()
             self._guard.check_leader()
@@ -227,14 +226,14 @@ class OperationWriter(Writer[OperationBatch]):
         self.agenda.close()
         self._term, self._open, self.agenda = 0, OpenOperations(), OperationSchedule(self._start, self._report)
 
-    async def _round(self, draft: OperationBatch) -> None:
+    async def _write_batch(self, draft: OperationBatch) -> None:
         try:
             self._advance_due(draft)
-            taken = self._run_queued(draft, ROUND_BYTES_MAX, ROUND_CHANGES_MAX)
+            calls = self._run_queued(draft, ROUND_BYTES_MAX, ROUND_CHANGES_MAX)
             for (business, account), operation_ids in draft.created.items():
                 stored.add_to_listing(draft, business, account, operation_ids)
             page = self._open.write(draft, [*draft.opened], draft.ended) if draft.opened or draft.ended else None
-            await self._commit(draft, taken)
+            await self._commit(draft, calls)
         except NotAppliedError:
             for operation_id in draft.steps:
                 self.agenda.retry(operation_id)
@@ -245,7 +244,7 @@ class OperationWriter(Writer[OperationBatch]):
             self._open.apply(page)
         for operation_id, (business, step) in draft.steps.items():
             self.agenda.plan(operation_id, business, step)
-        self._complete(taken)
+        self._complete(calls)
 
     def _advance_due(self, draft: OperationBatch) -> None:
         for _ in range(ROUND_CHANGES_MAX):
@@ -274,13 +273,13 @@ class OperationWriter(Writer[OperationBatch]):
                 self._report(error)
             return error
 
-    async def _commit(self, draft: OperationBatch, taken: Sequence[QueuedCall]) -> None:
+    async def _commit(self, draft: OperationBatch, calls: Sequence[QueuedCall]) -> None:
         if commands := draft.commands():
-            if not await self._submit(commands, (call for call in taken if call.has_written)):
+            if not await self._submit(commands, (call for call in calls if call.has_written)):
                 raise UnknownOutcomeError(
                     "a concurrent change interfered, so the outcome is unknown; retry with the same ID"
                 )
-        elif taken:
+        elif calls:
             await self._barrier()  # Only a confirmed leader may respond from its own state.
         else:
             await asyncio.sleep(0)
@@ -311,7 +310,7 @@ class OpenOperations:
 
     def __init__(self) -> None:
         # For each open operation, oldest first: the last page that lists it, and the total IDs in all pages up to then.
-        self._named: OrderedDict[bytes, tuple[int, int]] = OrderedDict()
+        self._listed: OrderedDict[bytes, tuple[int, int]] = OrderedDict()
         self._version = self._ids_total = 0
 
     @classmethod
@@ -325,17 +324,17 @@ class OpenOperations:
         return loaded
 
     def __contains__(self, operation_id: object) -> bool:
-        return operation_id in self._named
+        return operation_id in self._listed
 
     def __iter__(self) -> Iterator[bytes]:
-        return iter(self._named)
+        return iter(self._listed)
 
     def write(self, draft: Draft, opened: Sequence[bytes], ended: Collection[bytes]) -> OpenOperationsPage:
         """Write and return the next page. Pass it to `apply` once it has been logged."""
         page = OpenOperationsPage(opened_ids=opened, ended_ids=sorted(ended), first_version=self._version + 1)
-        stale_before = self._ids_total - SPAN_FACTOR * len(self._named) - SPAN_MIN
+        stale_before = self._ids_total - SPAN_FACTOR * len(self._listed) - SPAN_MIN
         room = len(opened) + len(ended)
-        for operation_id, (version, ids_total) in self._named.items():
+        for operation_id, (version, ids_total) in self._listed.items():
             if operation_id in ended:
                 continue
             if ids_total >= stale_before or not room:
@@ -351,7 +350,7 @@ class OpenOperations:
         self._ids_total += len(page.opened_ids) + len(page.ended_ids)
         place = self._version, self._ids_total
         for operation_id in page.opened_ids:
-            self._named[operation_id] = place
-            self._named.move_to_end(operation_id)
+            self._listed[operation_id] = place
+            self._listed.move_to_end(operation_id)
         for operation_id in page.ended_ids:
-            self._named.pop(operation_id, None)
+            self._listed.pop(operation_id, None)

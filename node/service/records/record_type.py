@@ -1,7 +1,5 @@
 """Declares a type of replicated record, and reads and writes its records.
 
-`long_read` keeps reads of many records off the event loop when they may need the archive's files.
-
     REPEAT_RULE = RecordType("repeat-rule", NUMBER_KEY, DECIMAL)
 
     window_s = REPEAT_RULE.read(store, account)
@@ -43,6 +41,7 @@ from node.storage.books.personal_data import CONVERTERS, Fields
 
 K = TypeVar("K")
 V = TypeVar("V")
+P = ParamSpec("P")
 
 RETENTIONS: dict[str, Callable[[bytes], bool]] = {}  # see node/storage/archiver.py
 
@@ -200,11 +199,8 @@ def put_command(name: str, key: str, body: bytes, author: str, replaces_version:
     return command
 
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
-
-async def long_read(store: LedgerReader, read: Callable[P, T], *arguments: P.args, **named: P.kwargs) -> T:
+async def long_read(store: LedgerReader, read: Callable[P, V], *arguments: P.args, **named: P.kwargs) -> V:
+    """Run a read of many records, in a thread if it may need the archive's files."""
     if store.database.archived_position:
         return await asyncio.to_thread(read, *arguments, **named)
     return read(*arguments, **named)

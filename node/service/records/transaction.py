@@ -25,6 +25,7 @@ from node.service.rpc.audit import Actor, current_actor, jointly, write_for
 from node.service.rpc.errors import NotAppliedError, UnknownOutcomeError
 from node.storage.books.ledger_reader import LedgerReader
 
+T = TypeVar("T", bound="Transaction")
 _Name = tuple[str, str]  # of the record type, and the stored key
 _Version = tuple[int, bytes | None]  # the number and the body; (0, None) if the record does not exist
 
@@ -153,14 +154,6 @@ async def submit_each(
     return [not any(statuses[first:end]) for first, end in pairwise(ends)], applied
 
 
-# Runs many callers' changes to a set of records through one transaction at a time.
-#
-# The next transaction begins only when the previous log entry is applied, and an entry is proposed only in the term in
-# which it was built. Records that only one writer changes therefore need no locks. A subclass decides when to write.
-
-T = TypeVar("T", bound=Transaction)
-
-
 @dataclass(slots=True)
 class QueuedCall:
     """The changes of one caller. They may span several log entries."""
@@ -174,7 +167,12 @@ class QueuedCall:
 
 
 class Writer(Generic[T]):
-    """The base of a single writer, which queues callers' changes and logs them in batches."""
+    """The base of a single writer, which queues callers' changes and logs them in batches.
+
+    The next transaction begins only when the previous log entry is applied, and an entry is proposed only in the term
+    in which it was built. Records that only one writer changes therefore need no locks. A subclass decides when to
+    write.
+    """
 
     def __init__(self, admission: Admission, term: int) -> None:
         self._admission, self._term = admission, term
@@ -187,18 +185,18 @@ class Writer(Generic[T]):
 
     def _run_queued(self, transaction: T, bytes_max: int, changes_max: int = sys.maxsize) -> list[QueuedCall]:
         """Run queued changes in order until the transaction is full. The last returned call may be incomplete."""
-        taken = list[QueuedCall]()
+        calls = list[QueuedCall]()
         for call in self._calls:
-            taken.append(call)
+            calls.append(call)
             savepoint, call.has_written = transaction.savepoint(), False
             is_cancelled = call.future is not None and call.future.done()
             for change in () if is_cancelled else call.changes[len(call.results) :]:
                 if not changes_max or transaction.size_bytes >= bytes_max:
-                    return taken
+                    return calls
                 call.results.append(self._run_change(transaction, change))
                 call.has_written = transaction.savepoint() > savepoint
                 changes_max -= 1
-        return taken
+        return calls
 
     def _run_change(self, transaction: T, change: Callable[[T], Any]) -> Any:
         return change(transaction)
@@ -211,9 +209,9 @@ class Writer(Generic[T]):
         )
         return not any(outcome.status for outcome in applied.commands)
 
-    def _complete(self, taken: Sequence[QueuedCall]) -> None:
+    def _complete(self, calls: Sequence[QueuedCall]) -> None:
         """Return their results to the calls whose changes are now all applied."""
-        for call in taken:
+        for call in calls:
             if call.future is None or not call.future.done():
                 if len(call.results) < len(call.changes):
                     call.is_partly_applied = bool(call.results)
