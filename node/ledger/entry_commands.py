@@ -1,6 +1,12 @@
 """Runs the commands of one log entry: in order, each only once for its request ID, and those of a group together.
 
 An atomic group consists of document writes and transfers that all take effect, or none does.
+
+A group without transfers is applied at its place among the entry's commands. A group with transfers is checked after
+all commands, and its documents are written once its transfers have succeeded. If two such groups of one entry write the
+same document, the second is refused.
+
+A refused group uses up its request IDs and its transfer IDs, like any refusal. Another attempt needs new ones.
 """
 
 from __future__ import annotations
@@ -21,19 +27,12 @@ from node.ledger.entry import Entry, MalformedEntryError
 from node.ledger.history import CommandOutcome, Document, Facts, History, Int64s, StoredCommand
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import CommandStatus, Status
-from node.ledger.statuses import CommandStatus as C
-
-# Applies atomic groups: document writes and transfers that all take effect, or none does.
-#
-# A group without transfers is applied at its place among the entry's commands. A group with transfers is checked after
-# all commands, and its documents are written once its transfers have succeeded. If two such groups of one entry write
-# the same document, the second is refused.
-#
-# A refused group uses up its request IDs and its transfer IDs, like any refusal. Another attempt needs new ones.
 
 _STATUS_MASK = 0xFFFF
 _OK, _FAILED = CommandStatus.OK, (CommandStatus.GROUP_FAILED, 0)
 Result = tuple[CommandStatus, int]  # of a write, with the document's version afterwards
+
+_CHECKED_TOGETHER_MIN = 4  # with fewer commands, it is cheaper to look up each request ID
 
 
 class Group(NamedTuple):
@@ -50,7 +49,7 @@ class Group(NamedTuple):
         return [_FAILED] * int(self.commands.stop - self.commands.start)
 
 
-def groups_in(section: raft_pb2.Commands, transfers: int) -> list[Group]:
+def _groups_in(section: raft_pb2.Commands, transfers: int) -> list[Group]:
     """Return an entry's groups. Raise MalformedEntryError if they overlap or lie outside the entry."""
     groups, command_at, transfer_at, commands = [], 0, 0, len(section.commands)
     for one in section.groups:
@@ -63,23 +62,23 @@ def groups_in(section: raft_pb2.Commands, transfers: int) -> list[Group]:
     return groups
 
 
-def check_group_writes(
+def _check_group_writes(
     history: History,
     commands: Sequence[raft_pb2.Command],
-    taken: set[tuple[str, str]],
+    claimed: set[tuple[str, str]],
     position: int,
     timestamp_ns: int,
 ) -> tuple[list[Document], list[Result]]:
     """Return the documents that a group would write, or none if it is refused, and the result of each write.
 
-    `taken` names the documents that other groups may still write. This group's are added unless it is refused.
+    `claimed` names the documents that other groups may still write. This group's are added unless it is refused.
     """
     newest, documents, results = dict[tuple[str, str], Document](), list[Document](), list[Result]()
     for command in commands:
         found = next_document(history, newest, command.put_document, position, timestamp_ns)
         if not isinstance(found, Document):
             refusal = found
-        elif (name := (found.kind, found.key)) in taken:
+        elif (name := (found.kind, found.key)) in claimed:
             refusal = CommandStatus.DOCUMENT_VERSION_DIFFERS, found.version - 1
         elif found.kind in READ_BY_LEDGER:  # These change the rules by which the group's own transfers are decided.
             refusal = CommandStatus.DOCUMENT_BREAKS_ITS_RULES, found.version - 1
@@ -89,7 +88,7 @@ def check_group_writes(
             results.append((_OK, found.version))
             continue
         return [], [refusal if at == len(documents) else _FAILED for at in range(len(commands))]
-    taken.update(newest)
+    claimed.update(newest)
     return documents, results
 
 
@@ -108,21 +107,18 @@ def groups_for_kernel(words: Int64s, passed: Sequence[Group], refused: Sequence[
 
 
 def name_group_refusals(outcomes: Int64s, refused: Sequence[Group]) -> None:
-    """Replace the status that the kernel gave to the transfers which `for_kernel` made invalid."""
+    """Replace the status that the kernel gave to the transfers which `groups_for_kernel` made invalid."""
     for group in refused:
         statuses = outcomes[group.transfers, layout.O_STATUS]
         is_marked = statuses & _STATUS_MASK == Status.AMOUNT_MUST_NOT_BE_NEGATIVE
         statuses[is_marked] += Status.LINKED_CHAIN_FAILED - Status.AMOUNT_MUST_NOT_BE_NEGATIVE
 
 
-def groups_have_moved(outcomes: Int64s, groups: Sequence[Group]) -> list[bool]:
+def _groups_have_moved(outcomes: Int64s, groups: Sequence[Group]) -> list[bool]:
     """Return for each group whether this entry applied its transfers. A chain's first member answers for all."""
     firsts = outcomes[np.array([group.transfers.start for group in groups], np.int64), layout.O_STATUS]
     moved: list[bool] = (firsts & (_STATUS_MASK | layout.DUPLICATE) == layout.OK).tolist()
     return moved
-
-
-_CHECKED_TOGETHER_MIN = 4  # with fewer commands, it is cheaper to look up each request ID
 
 
 class EntryCommands:
@@ -135,12 +131,12 @@ class EntryCommands:
         self._position, self._timestamp_ns = position, timestamp_ns
         section = raft_pb2.Commands.FromString(entry.commands)
         # Older nodes ignore the groups, so every node must until all are upgraded.
-        self._groups = groups_in(section, len(entry.transfers)) if accounts.tiers.rules >= ATOMIC_GROUPS else []
+        self._groups = _groups_in(section, len(entry.transfers)) if accounts.tiers.rules >= ATOMIC_GROUPS else []
         self._commands = section.commands[:]
         self._written = raft_pb2.WrittenCommands.FromString(entry.commands).commands[:]
         self._ids = [command.request_id for command in self._commands]
         self._are_new = len(self._ids) >= _CHECKED_TOGETHER_MIN and _are_valid_and_new(history, self._ids)
-        self._outcomes = [CommandOutcome(C.GROUP_FAILED, 0, position, timestamp_ns)] * len(self._ids)
+        self._outcomes = [CommandOutcome(CommandStatus.GROUP_FAILED, 0, position, timestamp_ns)] * len(self._ids)
         self.passed: list[Group] = []  # the groups that their transfers will decide
         self.refused: list[Group] = []  # the groups whose transfers must fail
         self._writes: list[tuple[list[Document], list[Result]]] = []  # of each passed group
@@ -159,9 +155,9 @@ class EntryCommands:
             else:
                 self._store(group, *self._check(group, set()))
         self._apply_each(range(done, len(self._commands)))
-        taken = set[tuple[str, str]]()
+        claimed = set[tuple[str, str]]()
         for group in waiting:
-            documents, results = self._check(group, taken)
+            documents, results = self._check(group, claimed)
             if documents:
                 self.passed.append(group)
                 self._writes.append((documents, results))
@@ -171,7 +167,7 @@ class EntryCommands:
 
     def finish(self, transfer_outcomes: Int64s) -> list[CommandOutcome]:
         """Write the documents of the groups whose transfers succeeded, and return every command's outcome."""
-        moved = groups_have_moved(transfer_outcomes, self.passed) if self.passed else []
+        moved = _groups_have_moved(transfer_outcomes, self.passed) if self.passed else []
         for group, has_moved, writes in zip(self.passed, moved, self._writes, strict=True):
             self._store(group, *(writes if has_moved else ([], group.failed())))
         return self._outcomes
@@ -191,20 +187,25 @@ class EntryCommands:
     def _refuse_each(self, offsets: range) -> None:
         for at in offsets:
             if not self._answer_by_id(at):
-                self._remember(at, [(C.GROUP_FAILED, 0)])
+                self._remember(at, [_FAILED])
 
     def _answer_by_id(self, at: int) -> bool:
         """Decide a command whose request ID is invalid or used, and return whether it was. A retry gets its outcome."""
         if not is_request_id(self._ids[at]):
-            outcome = CommandOutcome(C.REQUEST_ID_MUST_NOT_BE_ZERO, 0, self._position, self._timestamp_ns)
+            outcome = self._refusal(CommandStatus.REQUEST_ID_MUST_NOT_BE_ZERO)
         elif (first := self._history.remembered(self._ids[at])) is None:
             return False
         elif first.content_hash != content_of(self._written[at]):
-            outcome = CommandOutcome(C.REQUEST_ID_USED_FOR_ANOTHER_REQUEST, 0, self._position, self._timestamp_ns)
+            outcome = self._refusal(CommandStatus.REQUEST_ID_USED_FOR_ANOTHER_REQUEST)
         else:
-            outcome = replace(first.outcome, status=C.EXISTS) if first.outcome.status is C.OK else first.outcome
+            outcome = (
+                replace(first.outcome, status=CommandStatus.EXISTS) if first.outcome.status is _OK else first.outcome
+            )
         self._outcomes[at] = outcome
         return True
+
+    def _refusal(self, status: CommandStatus) -> CommandOutcome:
+        return CommandOutcome(status, 0, self._position, self._timestamp_ns)
 
     def _has_new_ids(self, group: Group) -> bool:
         """A later command must not share an ID either: it could run first, but redo.py gives an ID to the earliest."""
@@ -215,9 +216,9 @@ class EntryCommands:
     def _uses(self) -> Counter[bytes]:
         return Counter(self._ids)
 
-    def _check(self, group: Group, taken: set[tuple[str, str]]) -> tuple[list[Document], list[Result]]:
+    def _check(self, group: Group, claimed: set[tuple[str, str]]) -> tuple[list[Document], list[Result]]:
         commands = self._commands[group.commands]
-        return check_group_writes(self._history, commands, taken, self._position, self._timestamp_ns)
+        return _check_group_writes(self._history, commands, claimed, self._position, self._timestamp_ns)
 
     def _store(self, group: Group, documents: Sequence[Document], results: Sequence[Result]) -> None:
         for document in documents:

@@ -81,7 +81,7 @@ from node.ledger.layout import (
     may_expire,
 )
 from node.ledger.prefetch import FETCHED_AHEAD, prefetch_item, prefetch_row
-from node.ledger.records import OFFSET_BITS, OutcomeFlag, TransferFlag
+from node.ledger.records import OFFSET_BITS, OutcomeFlag
 from node.ledger.row_kernels import place_of
 from node.ledger.rules import (
     FRAUD_REFUSED,
@@ -94,6 +94,10 @@ from node.ledger.rules import (
 from node.ledger.ruleset import RELATIONS
 from node.ledger.tables import check_ids, copy_first_outcomes, find_id, find_pending, insert_pending
 from node.ledger.usage import B_ACCOUNT, TIER, TIER_MASK, count, give_back, has_rules, is_counted, restore, returned_day
+
+COUNTED_KINDS = ("single", "pending", "post", "void")  # chosen by the transfer's flags
+COUNTED_OUTCOMES = ("ok", "refused", "duplicate")
+_DUPLICATE = int(OutcomeFlag.DUPLICATE)
 
 
 @inlined
@@ -293,7 +297,7 @@ def apply_batch(
     entry, and receives the pending table row that each successful pending, post or void transfer changed. The three
     `counts` are increased by the successful transfers, the duplicates and the inserted pending rows. `tiers` comes from
     `Tiers.rows_at` for the entry's time. `usage` is scratch space for `usage.keep`. `frozen` comes from
-    rules.py.
+    `rules.mark_frozen`.
     """
     n = words.shape[0]
     start = fetched = 0
@@ -358,12 +362,6 @@ def expire_pending(columns: Any, places: Any, row: Any, dirty: Any, before: Any)
     dirty[credit] = CHANGED
 
 
-COUNTED_KINDS = ("single", "pending", "post", "void")  # chosen by the transfer's flags
-COUNTED_OUTCOMES = ("ok", "refused", "duplicate")
-_PENDING, _POST, _VOID = int(TransferFlag.PENDING), int(TransferFlag.POST), int(TransferFlag.VOID)
-_DUPLICATE = int(OutcomeFlag.DUPLICATE)
-
-
 def new_counts() -> Int64s:
     return np.zeros((len(COUNTED_KINDS), len(COUNTED_OUTCOMES)), dtype=np.int64)
 
@@ -374,11 +372,11 @@ def count_transfers(words: Any, outcomes: Any, counts: Any) -> None:
     for i in range(words.shape[0]):
         flags, outcome = flags_of(words, i), outcomes[i, 0]
         kind = 0
-        if flags & _PENDING:
+        if flags & PENDING:
             kind = 1
-        elif flags & _POST:
+        elif flags & POST:
             kind = 2
-        elif flags & _VOID:
+        elif flags & VOID:
             kind = 3
         if (outcome >> 16) & _DUPLICATE:
             counts[kind, 2] += 1

@@ -1,11 +1,20 @@
 """Extracts the fraud features of a batch of payments, so that each includes the unapplied payments before it.
 
-The state that the leader saw is the payment's scoring context, which is encoded in 32 bits of the payment's record.
-
 Without this, five payments that drain funds to one account in one batch would each look like the first.
 
 The accounts' rows are copied, and the copies are updated by the ledger's own code, so the real rows do not change. A
 payment in flight affects the copies as it will affect the ledger: it updates the features and reserves its funds.
+
+The state that the leader saw is the payment's scoring context, which is encoded in 32 bits of the payment's record.
+From this context and the log, training reconstructs exactly the features that were scored (see fraud/ledger/rounds.py).
+Applying an entry does not read it.
+
+- Bits 0..11: the low bits of the scoring time, in ticks.
+- Bits 12..19: the low bits of the log position of the accounts' rows.
+- Bits 20..21: how many earlier micro-batches were in flight.
+- Bit 22: set for the first scored payment of a micro-batch.
+- Bits 23..29: a checksum of the first 64 features, never 0.
+- Bits 30..31: `WatchOnlyDecision`.
 """
 
 from __future__ import annotations
@@ -31,6 +40,12 @@ TABLE_MIN = 1 << 4
 _NOBODY = 0  # the dummy row for every account that the batch does not name
 
 Payments = npt.NDArray[np.int64]
+
+TICK_NS, TICKS, POSITIONS, ROUNDS_MAX = 4_000_000, 1 << 12, 1 << 8, 3
+BEGINS_ROUND, CHECKSUM, WATCHED_SHIFT = 1 << 22, 127 << 23, 30
+_STOPS, _LAST = FEATURE_NAMES.index("payer_stops"), int(Column.LAST_REFERENCE)
+
+Rows = npt.NDArray[np.float32]
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,25 +138,6 @@ def _in_order(rows: Any, payments: Any, places: Any, first: int, now_ns: int, ho
             at += 1
         f.note(payer, payee, payer_number, payee_number, amount, payments[i, CODE], now_ns)
         payer[f.D_PENDING] += min(amount, f.AMOUNT_MAX)
-
-
-# Encodes a payment's scoring context: the state that the leader saw, in 32 bits of the payment's record.
-#
-# From this context and the log, training reconstructs exactly the features that were scored (see
-# fraud/ledger/rounds.py). Applying an entry does not read it.
-#
-# - Bits 0..11: the low bits of the scoring time, in ticks.
-# - Bits 12..19: the low bits of the log position of the accounts' rows.
-# - Bits 20..21: how many earlier micro-batches were in flight.
-# - Bit 22: set for the first scored payment of a micro-batch.
-# - Bits 23..29: a checksum of the first 64 features, never 0.
-# - Bits 30..31: `WatchOnlyDecision`.
-
-TICK_NS, TICKS, POSITIONS, ROUNDS_MAX = 4_000_000, 1 << 12, 1 << 8, 3
-BEGINS_ROUND, CHECKSUM, WATCHED_SHIFT = 1 << 22, 127 << 23, 30
-_STOPS, _LAST = FEATURE_NAMES.index("payer_stops"), int(Column.LAST_REFERENCE)
-
-Rows = npt.NDArray[np.float32]
 
 
 class WatchOnlyDecision(IntEnum):

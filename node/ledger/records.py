@@ -123,7 +123,7 @@ PAYMENT_WORDS = 16
 # Bits 4..23: the probability of fraud in parts per million, or 0 if it was not scored.
 # Bits 24..31: the strongest reason, as feature number + 1 or a rule (node/service/fraud/rules), or 0 for none.
 # The leader also gives a held transfer TransferFlag.PENDING and a time-out. A retry is compared by what the client
-# sent, without this word and without those additions (see retries.is_same).
+# sent, without this word and without those additions (see tables.is_same).
 SCORING_DECISION_MASK = 0xF
 SCORING_NOT_ZERO = 15
 SCORING_PPM_SHIFT, SCORING_PPM_MASK = 4, 0xFFFFF

@@ -7,7 +7,7 @@ row store. Where a row is has no effect on any result.
 
 Each account also has 40 bytes in memory: its pool index and a head (see row_kernels.py). Sums over all accounts
 therefore read no stored row, and a row read from the row store is checked against the digest that it had when it left
-the pool. One thread changes the table, and other threads read copies of rows (see rows.py).
+the pool. One thread changes the table, and other threads read copies of rows (see `RowReader`).
 """
 
 from __future__ import annotations
@@ -26,24 +26,33 @@ from node.ledger.commands import ACCOUNTS_MAX
 from node.ledger.history import BrokenHistoryError, Int64s
 from node.ledger.state_digest import rehash_rows
 
-# Reserves address space for the largest possible account table. Memory is used only when a row is written.
-#
-# The table therefore never moves and is never copied. It uses huge pages where the system offers them, because random
-# access to millions of rows would otherwise miss the TLB. The first rows use ordinary pages, so that a small ledger
-# does not wait for megabytes to be zeroed at every start.
-
 _NORESERVE = 0x4000  # from <sys/mman.h> on Linux: do not reserve swap for the mapping
 _SMALL_PAGES_BYTES = 256 << 10  # a few hundred accounts
 _HUGE_PAGE_BYTES = 2 << 20
 _MAP_FLAGS = mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS | _NORESERVE
 
+ROWS_MAX = ACCOUNTS_MAX + 1
+ASKED_FOR_FROM = 32  # rows are prefetched from this many on; fewer are read one by one
+LARGE_FROM = 1_000_000  # with more accounts, rows may not be in the page cache, so even one is prefetched
+Int32s = npt.NDArray[np.int32]
+_NOT_STORED = int(RowMark.NOT_STORED)
+
+_ONE = (int, np.integer)
+_ALL = slice(None)
+_IN_BRIEF = {column: which for which, column in enumerate(row_kernels.BRIEF)}
+
 
 def reserved_memory(shape: tuple[int, ...], dtype: Any) -> npt.NDArray[Any]:
-    """Return a zeroed, lazily allocated array. If the system refuses the size, halve the rows until it accepts."""
-    return mapped_memory(shape, dtype)[1]
+    """Return a zeroed, lazily allocated array. If the system refuses the size, halve the rows until it accepts.
+
+    A table in such an array never moves and is never copied. It uses huge pages where the system offers them, because
+    random access to millions of rows would otherwise miss the TLB. The first rows use ordinary pages, so that a small
+    ledger does not wait for megabytes to be zeroed at every start.
+    """
+    return _mapped_memory(shape, dtype)[1]
 
 
-def give_back_memory(memory: mmap.mmap, kept_bytes: int) -> None:
+def _give_back_memory(memory: mmap.mmap, kept_bytes: int) -> None:
     """Release the memory after the first `kept_bytes`, rounded up to a huge page. It reads as zeros afterwards."""
     first = -(-kept_bytes // _HUGE_PAGE_BYTES) * _HUGE_PAGE_BYTES
     if first < len(memory):
@@ -51,8 +60,8 @@ def give_back_memory(memory: mmap.mmap, kept_bytes: int) -> None:
             memory.madvise(mmap.MADV_DONTNEED, first)
 
 
-def mapped_memory(shape: tuple[int, ...], dtype: Any) -> tuple[mmap.mmap, npt.NDArray[Any]]:
-    """Return an array like `reserved` does, together with its underlying mapping."""
+def _mapped_memory(shape: tuple[int, ...], dtype: Any) -> tuple[mmap.mmap, npt.NDArray[Any]]:
+    """Return an array like `reserved_memory` does, together with its underlying mapping."""
     rows, *others = shape
     each = int(np.dtype(dtype).itemsize * np.prod(others, dtype=np.int64))
     while rows:
@@ -64,13 +73,6 @@ def mapped_memory(shape: tuple[int, ...], dtype: Any) -> tuple[mmap.mmap, npt.ND
             return memory, np.frombuffer(memory, dtype=dtype).reshape(rows, *others)
         rows //= 2
     raise MemoryError(f"no address space for a table of rows of {each} bytes")
-
-
-ROWS_MAX = ACCOUNTS_MAX + 1
-ASKED_FOR_FROM = 32  # rows are prefetched from this many on; fewer are read one by one
-LARGE_FROM = 1_000_000  # with more accounts, rows may not be in the page cache, so even one is prefetched
-Int32s = npt.NDArray[np.int32]
-_NOT_STORED = int(RowMark.NOT_STORED)
 
 
 class RowStore(Protocol):
@@ -103,7 +105,7 @@ class _NoRowStore:
 class Rows:
     def __init__(self, row_store: RowStore | None = None) -> None:
         self.row_store: RowStore = row_store or _NoRowStore()
-        self._memory, self.pool = mapped_memory((ROWS_MAX, COLUMN_COUNT), np.int64)
+        self._memory, self.pool = _mapped_memory((ROWS_MAX, COLUMN_COUNT), np.int64)
         rows_max = len(self.pool)
         self.marks: npt.NDArray[np.uint8] = reserved_memory((rows_max,), np.uint8)  # the RowMark of each pool row
         self.owners: Int32s = reserved_memory((rows_max,), np.int32)  # the account number of each pool row
@@ -223,7 +225,7 @@ class Rows:
     def drop_stored(self) -> None:
         """Evict the stored rows from the pool. Keep memory for the current number of rows, which is likely to recur."""
         if self.used < self._used_most:
-            give_back_memory(self._memory, self.used * row_kernels.ROW_BYTES)
+            _give_back_memory(self._memory, self.used * row_kernels.ROW_BYTES)
         self._used_most = self.used
         self.used, difference = row_kernels.drop_stored(
             self.pool, self.places, self.owners, self.marks, self.heads, self.sorts, self.used
@@ -231,18 +233,14 @@ class Rows:
         self.digests_sum += difference
 
 
-# Gives any thread read access to the account rows, indexed like a table with one row for each account number.
-#
-# Each read returns a consistent copy, which never shows part of a linked chain. Reading does not load rows into the
-# pool. A number that is not an account reads as zeros. A kernel cannot take the reader itself; pass it
-# `columns[accounts]`.
-
-_ONE = (int, np.integer)
-_ALL = slice(None)
-_IN_BRIEF = {column: which for which, column in enumerate(row_kernels.BRIEF)}
-
-
 class RowReader:
+    """Gives any thread read access to the account rows, indexed like a table with one row for each account number.
+
+    Each read returns a consistent copy, which never shows part of a linked chain. Reading does not load rows into the
+    pool. A number that is not an account reads as zeros. A kernel cannot take the reader itself; pass it
+    `columns[accounts]`.
+    """
+
     __iter__ = None  # iteration would never end, and the rows may not fit in memory
 
     def __init__(self, rows: Rows) -> None:

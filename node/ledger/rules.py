@@ -1,8 +1,6 @@
 """Validates one transfer: its form, its accounts, and the pending transfer that it posts or voids.
 
-From the rules version ATOMIC_GROUPS, a wallet's freeze extends to its savings accounts.
-
-Rules are checked in the order of `Status`. Each function returns the first broken rule, or OK, and changes nothing.
+Rules are checked in the order of `Status`. Each check returns the first broken rule, or OK, and changes nothing.
 """
 
 from __future__ import annotations
@@ -102,6 +100,10 @@ GIVEN_BACK = (
     int(TransferCode.REVERSAL), int(TransferCode.FEE_RETURNED), int(TransferCode.EXCISE_RETURNED),
     int(TransferCode.COMMISSION),
 )  # fmt: skip
+
+_SAVINGS = (int(AccountKind.SAVINGS), int(AccountKind.LOCKED_SAVINGS))
+_INTEREST, _TAX = int(TransferCode.INTEREST), int(TransferCode.WITHHOLDING_TAX)
+_DEBIT_SIDE, _CREDIT_SIDE = 1, 2
 
 
 @inlined
@@ -253,18 +255,13 @@ def check_absent_pending(outcomes: Any, i: int, ref: int, position: int) -> int:
     return P_NOT if outcomes[j, O_STATUS] & 0xFFFF == OK else P_REFUSED
 
 
-# Extends a wallet's freeze to its savings accounts, from the rules version ATOMIC_GROUPS.
-#
-# The flag stays on the wallet alone, so it also covers a savings account that is opened later. Frozen savings still
-# earn interest, and a lock still ends. A debt account holds no money, so it is not frozen.
-
-_SAVINGS = (int(AccountKind.SAVINGS), int(AccountKind.LOCKED_SAVINGS))
-_INTEREST, _TAX = int(TransferCode.INTEREST), int(TransferCode.WITHHOLDING_TAX)
-_DEBIT_SIDE, _CREDIT_SIDE = 1, 2
-
-
 def mark_frozen(rows: Rows, history: History, words: Int64s, statuses: Int64s) -> None:
-    """Write the refusal of each transfer that uses a frozen person's savings. The named rows must be in the pool."""
+    """Write the refusal of each transfer that uses a frozen person's savings. The named rows must be in the pool.
+
+    From the rules version ATOMIC_GROUPS, a wallet's freeze extends to its savings accounts. The flag stays on the
+    wallet alone, so it also covers a savings account that is opened later. Frozen savings still earn interest, and a
+    lock still ends. A debt account holds no money, so it is not frozen.
+    """
     if not mark_sides(rows.pool, rows.places, words, statuses):
         return
     for i in np.flatnonzero(statuses).tolist():

@@ -13,9 +13,9 @@ import numpy as np
 import numpy.typing as npt
 from blake3 import blake3
 
-from node.ledger import entry_commands, fraud_stops, kernel, layout, ruleset, tables
+from node.ledger import fraud_stops, kernel, layout, ruleset
 from node.ledger.entry import Entry, decode_entry, timestamp_of
-from node.ledger.entry_commands import EntryCommands
+from node.ledger.entry_commands import EntryCommands, groups_for_kernel, name_group_refusals
 from node.ledger.generation import may_follow
 from node.ledger.history import (
     AppliedBatch,
@@ -27,7 +27,6 @@ from node.ledger.history import (
     Int64s,
     Reservation,
 )
-from node.ledger.kernel import count_transfers, new_counts
 from node.ledger.records import (
     BATCH_TRANSFERS_MAX,
     OFFSET_BITS,
@@ -40,7 +39,7 @@ from node.ledger.records import (
 from node.ledger.rows import RowReader, Rows, RowStore
 from node.ledger.rules import mark_frozen
 from node.ledger.state_digest import StateDigest, digest_in_any_order
-from node.ledger.tables import PENDING_TABLE_MIN, IdTable, copy_pending, find_pending, insert_pending
+from node.ledger.tables import PENDING_TABLE_MIN, IdTable, copy_pending, find_pending, insert_pending, is_same
 from node.ledger.tiers import Tiers
 from node.ledger.usage import BEFORE_FIELDS
 
@@ -76,7 +75,7 @@ class LedgerState:
         self.pending_count = 0  # rows in use, including ended ones
         self._expiries: list[tuple[int, int, int, int]] = []  # (expires_ns, reference, id low, id high)
         self._expiries_max = EXPIRIES_MIN
-        self.transfer_counts = new_counts()
+        self.transfer_counts = kernel.new_counts()
         self.hash_every = STATE_HASH_EVERY
         self.hashes: dict[int, bytes] = {}  # position -> state hash, for the newest STATE_HASHES_MAX
         self._digest = StateDigest(self.rows)
@@ -286,7 +285,7 @@ class LedgerState:
         kernel.accounts_named(words, self.pending_keys, self.pending_rows, named)
         rows.hold(named)
         passed, refused = (commands.passed, commands.refused) if commands is not None else ([], [])
-        grouped = entry_commands.groups_for_kernel(words, passed, refused) if passed or refused else words
+        grouped = groups_for_kernel(words, passed, refused) if passed or refused else words
         frozen = np.zeros(n, dtype=np.int64)
         if self.tiers.rules >= ruleset.ATOMIC_GROUPS:
             mark_frozen(rows, history, grouped, frozen)
@@ -295,7 +294,7 @@ class LedgerState:
             frozen, self.pending_keys, self.pending_rows, pending_at, rows.marks, seen, counts,
             self.tiers.rows_at(batch.timestamp_ns), self._usage,
         )  # fmt: skip
-        entry_commands.name_group_refusals(outcomes, refused)
+        name_group_refusals(outcomes, refused)
         self.pending_count += int(counts[2])
         for i, first in firsts.items():
             if int(outcomes[i, 0]) >> 16 & _DUPLICATE:
@@ -304,7 +303,7 @@ class LedgerState:
                 batch.first_timestamps_ns[int(refs[i])] = first.timestamp_ns
         batch.first_seen = seen
         self._note_pending(batch, words, pending_at)
-        count_transfers(words, outcomes, self.transfer_counts)
+        kernel.count_transfers(words, outcomes, self.transfer_counts)
 
     @staticmethod
     def _recall_firsts(
@@ -320,7 +319,7 @@ class LedgerState:
             return same, firsts
         for i in np.flatnonzero((refs != 0) & (refs >> OFFSET_BITS != position)).tolist():
             firsts[i] = first = history.first_seen(int(refs[i]))
-            same[i] = tables.is_same(first.words.reshape(1, -1), 0, int(first.scored), words, i, scored)
+            same[i] = is_same(first.words.reshape(1, -1), 0, int(first.scored), words, i, scored)
         return same, firsts
 
     def _note_pending(self, batch: AppliedBatch, words: Int64s, pending_at: Int64s) -> None:

@@ -1,9 +1,9 @@
 """Provides the kernel's hash tables of 128-bit IDs, and handles transfer IDs that were seen before.
 
-A retry receives the original outcome, and any other reuse of an ID is refused.
+The tables use open addressing with linear probing and a power-of-two capacity, and entries are never deleted. The
+caller keeps them at most half full, so that every probe ends.
 
-They use open addressing with linear probing and a power-of-two capacity, and entries are never deleted. The caller
-keeps them at most half full, so that every probe ends.
+A retry receives the original outcome, and any other reuse of an ID is refused.
 """
 
 from __future__ import annotations
@@ -40,6 +40,9 @@ Int64s = npt.NDArray[np.int64]
 
 ID_TABLE_MIN = 1 << 12
 PENDING_TABLE_MIN = 1 << 8
+
+ID_ZERO, ID_ONES = int(Status.ID_MUST_NOT_BE_ZERO), int(Status.ID_MUST_NOT_BE_ALL_ONES)
+ID_USED, ID_OUTSIDE = int(Status.ID_USED_FOR_ANOTHER_TRANSFER), int(Status.ID_USED_OUTSIDE_THIS_CHAIN)
 
 
 @inlined
@@ -224,10 +227,6 @@ class IdTable:
 
 def _signed(word: int) -> int:
     return word - (1 << 64) if word >> 63 else word
-
-
-ID_ZERO, ID_ONES = int(Status.ID_MUST_NOT_BE_ZERO), int(Status.ID_MUST_NOT_BE_ALL_ONES)
-ID_USED, ID_OUTSIDE = int(Status.ID_USED_FOR_ANOTHER_TRANSFER), int(Status.ID_USED_OUTSIDE_THIS_CHAIN)
 
 
 @inlined

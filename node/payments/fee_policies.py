@@ -1,6 +1,10 @@
 """Parses two policies on fees: who bears a biller's or merchant's fee, and whether a reversal refunds the fee.
 
-Each choice is a document of kind `biller`. Its key is the currency, handle and number, such as KES/paybill/888880.
+Who bears the fee is a document of kind `biller`. Its key is the currency, handle and number, such as
+KES/paybill/888880.
+
+For reversals, each currency has a document of kind `reversal_fees`. It has a line for each kind of payment, such as
+`send_money = "always"`.
 """
 
 from __future__ import annotations
@@ -13,11 +17,13 @@ from kibubu_client.currencies import CURRENCIES
 from node.ledger.statuses import PaymentKind
 from node.payments.document_rules import parse_toml
 from node.payments.kinds import KINDS
+from node.payments.prices import BEARERS
 
 BILLER_KIND = "biller"
-BEARERS = ("customer", "business", "shared")
 HANDLES = ("paybill", "till")
 _BILLER_KEY = re.compile(rf"[A-Z]{{3}}/({'|'.join(HANDLES)})/[0-9A-Za-z_.-]{{1,32}}", re.ASCII)
+
+REVERSAL_FEES_KIND = "reversal_fees"
 
 
 def biller_key_of(currency: str, handle: str, number: str) -> str:
@@ -40,14 +46,6 @@ def check_biller_document(key: str, body: bytes) -> str:
         raise ValueError(f"key: must be currency, paybill or till, and number, as KES/paybill/888880, is {key[:70]!r}")
     parse_biller(body)
     return key
-
-
-# Parses the policy on whether a reversal refunds the payer's fee.
-#
-# Each currency has a document of kind `reversal_fees`, with a line for each kind of payment, such as `send_money =
-# "always"`.
-
-REVERSAL_FEES_KIND = "reversal_fees"
 
 
 class FeeReturn(StrEnum):

@@ -1,10 +1,10 @@
 """Provides the kernels that check many PINs against their verifiers, and that apply PIN verdicts from the log.
 
-The check is one pass that does not hold the GIL. A verdict counts wrong PINs and locks the account at the maximum.
+The check is one pass that does not hold the GIL. It is the HMAC-SHA256 of pin.py (RFC 2104, FIPS 180-4), specialised
+for a 13-byte message, because calling the library costs several times as much as the hashing. Only the library creates
+verifiers, and only the library decides that a PIN is wrong.
 
-This is the HMAC-SHA256 of pin.py (RFC 2104, FIPS 180-4), specialised for a 13-byte message, because calling the library
-costs several times as much as the hashing. Only the library creates verifiers, and only the library decides that a PIN
-is wrong.
+A verdict counts wrong PINs and locks the account at the maximum.
 """
 
 from __future__ import annotations
@@ -22,6 +22,11 @@ from node.ledger.compiled import merged, njit, unlocked
 from node.ledger.history import Int64s
 from node.ledger.statuses import PinVerdict
 from node.payments.pin import VERIFIER_VERSION
+
+PIN_TRIES_MAX = 3
+_TRIES, _FLAGS = int(Column.PIN_TRIES), int(Column.FLAGS)
+_LOCKED = int(AccountFlag.PIN_LOCKED)
+_NOT_CHECKED, _RIGHT, _WRONG = int(PinVerdict.NOT_CHECKED), int(PinVerdict.RIGHT), int(PinVerdict.WRONG)
 
 _BLOCK_BYTES, _MESSAGE_BYTES, _DIGEST_BYTES = 64, 13, 32
 _WORD = 0xFFFF_FFFF
@@ -112,12 +117,6 @@ def _compare(
             _compress(states[key, 1], words, digest)
             low, high = _swapped(digest[0]) | _swapped(digest[1]) << 32, _swapped(digest[2]) | _swapped(digest[3]) << 32
             found[i] |= (low ^ rows[i, _VERIFIER]) | (high ^ rows[i, _VERIFIER + 1]) == 0
-
-
-PIN_TRIES_MAX = 3
-_TRIES, _FLAGS = int(Column.PIN_TRIES), int(Column.FLAGS)
-_LOCKED = int(AccountFlag.PIN_LOCKED)
-_NOT_CHECKED, _RIGHT, _WRONG = int(PinVerdict.NOT_CHECKED), int(PinVerdict.RIGHT), int(PinVerdict.WRONG)
 
 
 @njit

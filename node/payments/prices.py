@@ -1,6 +1,9 @@
 """Parses a tariff's tables of price bands and its list of taxes, and calculates prices and taxes.
 
 Fees, commissions and taxes all use such tables.
+
+Each tax that is due becomes a leg to the tax's account. The leg carries the tax's name, so receipts, statements and
+refunds never need the tariff that was in force.
 """
 
 from __future__ import annotations
@@ -21,11 +24,20 @@ NO_LIMIT = (1 << 63) - 1
 PRICE_MINOR_MAX = 10**17  # An amount, its fee and all their taxes then fit in 63 bits.
 ROUND_TO_MINOR_MAX = 100_000
 STOP_S_MAX = 120
+BEARERS = ("customer", "business", "shared")
 _STOPPABLE = "send_money"  # other payees hand over goods or cash at once
-_BEARERS = ("customer", "business", "shared")
 _ROUNDING_KEYS = ("round_to", "rounding")
 _TABLE_KEYS = ("bands", "bearer", "customer_percent", *_ROUNDING_KEYS, "stop_s")
 _BAND_KEYS = ("from", "to", "fixed", "percent", "minimum", "cap")
+
+CUSTOMER_PERCENTS = {"customer": 100, "business": 0}
+
+TAX_LEGS_MAX = 5  # A reservation has at most eight legs (plan.VERDICT_LEG).
+NAME_BYTES_MAX = 20
+TAX_MARK = int.from_bytes(b"tax name")  # the `reference` of a transfer whose narrative names a tax
+_PRICE_KEYS = ("percent", "bands", "rounding", "round_to")
+_TAX_KEYS = ("name", "account", "on", "included", "kinds", *_PRICE_KEYS)
+_TO_MERCHANTS = (PaymentKind.PAY_TILL, PaymentKind.PAY_BILL)
 
 
 class Rounding(IntEnum):
@@ -92,9 +104,6 @@ class Table:
         return _split(sum(shares), CUSTOMER_PERCENTS[bearer]) if bearer in CUSTOMER_PERCENTS else shares
 
 
-CUSTOMER_PERCENTS = {"customer": 100, "business": 0}
-
-
 def _split(total_minor: int, customer_percent: int) -> tuple[int, int]:
     """Return the customer's share of a fee, which is rounded up, and the business's."""
     customer_minor = -(-total_minor * customer_percent // 100)
@@ -106,7 +115,7 @@ def check_keys(raw: dict[str, Any], known: Collection[str], where: str) -> None:
         raise ValueError(f"{where}.{unknown[0]}: unknown; there are {', '.join(known)}")
 
 
-def parse_table(raw: Any, where: str, currency: Currency, bearers: Sequence[str] = _BEARERS) -> Table:
+def parse_table(raw: Any, where: str, currency: Currency, bearers: Sequence[str] = BEARERS) -> Table:
     """Raise ValueError, naming the field and the rule, if the table is invalid."""
     raw = raw if isinstance(raw, dict) else {}
     check_keys(raw, _TABLE_KEYS, where)
@@ -145,7 +154,7 @@ def parse_table(raw: Any, where: str, currency: Currency, bearers: Sequence[str]
     )
 
 
-def percent_table(raw: dict[str, Any], where: str, currency: Currency) -> Table:
+def _percent_table(raw: dict[str, Any], where: str, currency: Currency) -> Table:
     """Return a table that applies one `percent` to every amount."""
     price = _price(raw, _rounded(raw, where, currency), where, currency)
     return Table(1, (NO_LIMIT,), (price.of(NO_LIMIT),), (), 0, (price,), 100, is_plain=False)
@@ -243,19 +252,6 @@ def _stop_s(raw: dict[str, Any], where: str) -> int:
     return stop_s
 
 
-# Parses a tariff's list of taxes, and calculates the taxes of one party to a payment.
-#
-# Each tax that is due becomes a leg to the tax's account. The leg carries the tax's name, so receipts, statements and
-# refunds never need the tariff that was in force.
-
-TAX_LEGS_MAX = 5  # A reservation has at most eight legs (plan.VERDICT_LEG).
-NAME_BYTES_MAX = 20
-TAX_MARK = int.from_bytes(b"tax name")  # the `reference` of a transfer whose narrative names a tax
-_PRICE_KEYS = ("percent", "bands", "rounding", "round_to")
-_TAX_KEYS = ("name", "account", "on", "included", "kinds", *_PRICE_KEYS)
-_TO_MERCHANTS = (PaymentKind.PAY_TILL, PaymentKind.PAY_BILL)
-
-
 class Tax(NamedTuple):
     name: str
     account: str  # a system account, without its currency
@@ -338,6 +334,6 @@ def _tax(
         )
     if ("percent" in raw) == ("bands" in raw) or (base == "fee" and "bands" in raw):
         raise ValueError(f"{where}.percent: a tax on the fee needs percent, and one on the amount percent or bands")
-    parse = parse_table if "bands" in raw else percent_table
+    parse = parse_table if "bands" in raw else _percent_table
     table = parse({key: raw[key] for key in _PRICE_KEYS if key in raw}, where, currency)
     return Tax(name.strip(), account, base == "amount", is_included, kinds, table)

@@ -7,8 +7,11 @@ day (1..9, A..V) and a code of seven characters. The month has a second set of l
 series of codes must not collide, such as the day of a restore.
 
 An unkeyed code combines the payment's log position, modulo POSITIONS, with its offset, and multiplies them by a public
-constant. Old payments keep these receipts permanently, so nothing here may change. New payments get keyed codes (see
-receipts.py). Always get a payment's receipt from `LedgerStore.receipts`, which chooses the right scheme.
+constant. Old payments keep these receipts permanently, so this scheme must never change. New payments get keyed codes.
+Always get a payment's receipt from `LedgerStore.receipts`, which chooses the right scheme.
+
+A receipt is an identifier, not a secret. The keyed permutation is not a reviewed cipher, so every call that accepts a
+receipt must check its caller by other means (tests/service/test_receipts_are_public.py).
 """
 
 from __future__ import annotations
@@ -46,6 +49,14 @@ _DAY_NS = 86_400 * 1_000_000_000
 _OFFSET_NS_MAX = 14 * 3_600 * 1_000_000_000
 _Numbers = TypeVar("_Numbers", int, Int64s)
 
+KIND, KEY = "receipt_key", "key"  # the key's document, which only the leader writes
+# from a date's start in the first country to its end in the last
+DATE_LASTS_NS = (86_400 + DAY_LEAD_S) * 1_000_000_000
+_HALF = math.isqrt(CODES)
+_ROUNDS = 8
+_AS_ARRAYS_FROM = 10  # for fewer receipts, numpy's overhead costs more than a loop
+_ASCII, _PLACES = np.frombuffer(LETTERS.encode(), np.uint8), len(LETTERS) ** np.arange(6, -1, -1)
+
 
 @dataclass(frozen=True, slots=True)
 class ParsedReceipt:
@@ -57,12 +68,12 @@ class ParsedReceipt:
     @property
     def span_ns(self) -> tuple[int, int]:
         """Return the earliest and latest time at which the payment can have been made, in any time zone."""
-        midnight_ns = midnight_s(self.day) * 1_000_000_000
+        midnight_ns = _midnight_s(self.day) * 1_000_000_000
         return midnight_ns - _OFFSET_NS_MAX, midnight_ns + _DAY_NS + _OFFSET_NS_MAX
 
     @property
     def residue(self) -> int:
-        return unkeyed_residue(self.code)
+        return _unkeyed_residue(self.code)
 
     @property
     def offset(self) -> int:
@@ -72,18 +83,18 @@ class ParsedReceipt:
         return position + (self.residue - position) % POSITIONS
 
 
-def midnight_s(day: date) -> int:
+def _midnight_s(day: date) -> int:
     """Return the Unix time at which this date begins in UTC."""
     return int(datetime(day.year, day.month, day.day, tzinfo=UTC).timestamp())
 
 
-def day_letters(day: date) -> tuple[str, str]:
+def _day_letters(day: date) -> tuple[str, str]:
     """Return a receipt's first three characters, with the usual month letter and with the second one."""
     year, of_month = YEARS[(day.year - YEAR_FIRST) % len(YEARS)], LETTERS[day.day]
     return f"{year}{LETTERS[9 + day.month]}{of_month}", f"{year}{LETTERS[9 + _MONTHS + day.month]}{of_month}"
 
 
-def code_letters(code: int) -> str:
+def _code_letters(code: int) -> str:
     code, last = divmod(code, len(_PAIRS))
     code, middle = divmod(code, len(_PAIRS))
     first, second = divmod(code, len(_PAIRS))
@@ -91,35 +102,35 @@ def code_letters(code: int) -> str:
 
 
 def unkeyed_receipt(position: int, offset: int, timestamp_ns: int, ledger: int) -> str:
-    letters = unkeyed_day_letters(position, timestamp_ns, ledger)
-    return letters + code_letters(unkeyed_code(position, offset))
+    letters = _unkeyed_day_letters(position, timestamp_ns, ledger)
+    return letters + _code_letters(_unkeyed_code(position, offset))
 
 
-def unkeyed_code(position: int, offset: _Numbers) -> _Numbers:
+def _unkeyed_code(position: int, offset: _Numbers) -> _Numbers:
     first = position % POSITIONS * BATCH_PAYMENTS_MAX * _SCATTER % CODES
     return (first + offset * _SCATTER) % CODES
 
 
-def unkeyed_residue(code: int) -> int:
+def _unkeyed_residue(code: int) -> int:
     """Return the log position, modulo POSITIONS, whose unkeyed receipts include this code."""
     return code * _GATHER % CODES // BATCH_PAYMENTS_MAX
 
 
-def unkeyed_day_letters(position: int, timestamp_ns: int, ledger: int) -> str:
+def _unkeyed_day_letters(position: int, timestamp_ns: int, ledger: int) -> str:
     letters, restored_from = _unkeyed_day(timestamp_ns // QUARTER_HOUR_NS, ledger)
     return letters[position >= restored_from]
 
 
-def unkeyed_restored_from(day: date) -> int:
+def _unkeyed_restored_from(day: date) -> int:
     """Return the position from which the unkeyed receipts of this date have the second month letter."""
-    return (midnight_s(day) - DAY_LEAD_S) * FORM_1_POSITIONS_PER_S
+    return (_midnight_s(day) - DAY_LEAD_S) * FORM_1_POSITIONS_PER_S
 
 
 @lru_cache(maxsize=16)
 def _unkeyed_day(quarter: int, ledger: int) -> tuple[tuple[str, str], int]:
     minutes = quarter * 15 + _UNKEYED_UTC_OFFSET_MINUTES.get(ledger, 0)
     day = datetime.fromtimestamp(minutes * 60, UTC).date()
-    return day_letters(day), unkeyed_restored_from(day)
+    return _day_letters(day), _unkeyed_restored_from(day)
 
 
 def parse_receipt(receipt: str) -> ParsedReceipt | None:
@@ -135,30 +146,6 @@ def parse_receipt(receipt: str) -> ParsedReceipt | None:
     except ValueError:
         return None
     return ParsedReceipt(made, int(text[3:], 36))
-
-
-# Generates keyed receipt codes, which are unique, look random, and are found without an index.
-#
-# A receipt is an identifier, not a secret. The permutation below is not a reviewed cipher, so every call that accepts a
-# receipt must check its caller by other means (tests/service/test_receipts_are_public.py).
-#
-# Every payment has its own tick of ledger time. An entry with n payments is stamped at least n ticks after the previous
-# entry (see node/ledger/entry.py), and the payment at offset i takes the i-th tick before the entry's. A receipt's code
-# is that tick, encrypted. It therefore depends on neither the number nor the positions of log entries, and a restored
-# log, whose time is later, cannot repeat it. There are more codes than there are ticks in one date across all time
-# zones.
-#
-# The cipher is a Feistel network over two halves of 6^7 values each. Its round functions are windows into one table
-# that SHAKE-256 derives from the key, and each date has its own windows. The key is a document in the log, so every
-# node and every backup has it. Payments up to that document's entry keep their unkeyed receipts (see receipts.py).
-
-KIND, KEY = "receipt_key", "key"  # the key's document, which only the leader writes
-# from a date's start in the first country to its end in the last
-DATE_LASTS_NS = (86_400 + DAY_LEAD_S) * 1_000_000_000
-_HALF = math.isqrt(CODES)
-_ROUNDS = 8
-_AS_ARRAYS_FROM = 10  # for fewer receipts, numpy's overhead costs more than a loop
-_ASCII, _PLACES = np.frombuffer(LETTERS.encode(), np.uint8), len(LETTERS) ** np.arange(6, -1, -1)
 
 
 def key_body(key: bytes, unkeyed_from: int) -> bytes:
@@ -218,13 +205,24 @@ class _Day:
         """
         is_second = position >= self.restored_from
         for used in self.unkeyed[is_second]:
-            if (unkeyed_residue(code) - used.start) % POSITIONS < len(used):
+            if (_unkeyed_residue(code) - used.start) % POSITIONS < len(used):
                 return self.letters[not is_second]
         return self.letters[is_second]
 
 
 class Receipts:
-    """The thread-safe generator of one ledger's receipts. Without the key's document, all receipts are unkeyed."""
+    """The thread-safe generator of one ledger's receipts. Without the key's document, all receipts are unkeyed.
+
+    Every payment has its own tick of ledger time. An entry with n payments is stamped at least n ticks after the
+    previous entry (see node/ledger/entry.py), and the payment at offset i takes the i-th tick before the entry's. A
+    receipt's code is that tick, encrypted. It therefore depends on neither the number nor the positions of log entries,
+    and a restored log, whose time is later, cannot repeat it. There are more codes than there are ticks in one date
+    across all time zones.
+
+    The cipher is a Feistel network over two halves of 6^7 values each. Its round functions are windows into one table
+    that SHAKE-256 derives from the key, and each date has its own windows. The key is a document in the log, so every
+    node and every backup has it. Payments up to that document's entry keep their unkeyed receipts.
+    """
 
     def __init__(self, key: Document | None = None, generations: Sequence[Generation] = ()) -> None:
         self._keyed_from: float = math.inf
@@ -243,7 +241,7 @@ class Receipts:
             return unkeyed_receipt(position, offset, timestamp_ns, ledger)
         day = self._day_at(timestamp_ns // QUARTER_HOUR_NS, ledger)
         code = day.cipher.encrypt((timestamp_ns // PAYMENT_TICK_NS - offset) % CODES)
-        return day.letters_of(position, code) + code_letters(code)
+        return day.letters_of(position, code) + _code_letters(code)
 
     def of_all(self, position: int, offsets: Int64s, timestamp_ns: int, ledgers: Sequence[int]) -> list[bytes]:
         """Return the receipts of many payments of one entry, in ASCII."""
@@ -285,25 +283,25 @@ class Receipts:
         Letters that all share are given only once.
         """
         if position < self._keyed_from:
-            return unkeyed_day_letters(position, timestamp_ns, ledger), unkeyed_code(position, offsets)
+            return _unkeyed_day_letters(position, timestamp_ns, ledger), _unkeyed_code(position, offsets)
         day = self._day_at(timestamp_ns // QUARTER_HOUR_NS, ledger)
         codes = day.cipher.encrypt_all((timestamp_ns // PAYMENT_TICK_NS - offsets) % CODES)
         deciding = codes if any(day.unkeyed) else codes[:1]
         return "".join([day.letters_of(position, code) for code in deciding.tolist()]), codes
 
     def _cipher_of(self, day: date) -> _Cipher:
-        return _Cipher(self._table, day_letters(day)[0].encode() + self._key)
+        return _Cipher(self._table, _day_letters(day)[0].encode() + self._key)
 
     def _day_of_quarter(self, quarter: int, ledger: int) -> _Day:
         clock = clock_of_ledger(ledger)
         day = clock.date_of(quarter * QUARTER_HOUR_NS)
-        begins_s = midnight_s(day) - max(DAY_LEAD_S, clock.offset_s)
+        begins_s = _midnight_s(day) - max(DAY_LEAD_S, clock.offset_s)
         restored = (one.position for one in self._generations if one.restored_at_s >= begins_s)
         used = self._unkeyed if begins_s * 1_000_000_000 <= self._keyed_at_ns else []
-        split = unkeyed_restored_from(day)
+        split = _unkeyed_restored_from(day)
         with_first = [part for one in used if (part := range(one.start, min(one.stop, split)))]
         with_second = [part for one in used if (part := range(max(one.start, split), one.stop))]
-        return _Day(self._cipher_of(day), day_letters(day), next(restored, math.inf), (with_first, with_second))
+        return _Day(self._cipher_of(day), _day_letters(day), next(restored, math.inf), (with_first, with_second))
 
 
 def _stored_between(first: int, last: int, generations: Sequence[Generation]) -> list[range]:

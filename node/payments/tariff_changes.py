@@ -1,6 +1,11 @@
 """Describes in words what a new tariff changes, so that the person who loads it can check it.
 
 Changes that are probably mistakes are flagged, such as a price that disappears or changes tenfold.
+
+Tariffs under which people could profit by sending the same money round in a circle are flagged too. The operator pays
+agents a commission on deposits, which are free; customers pay when they take money out. Every route back into an
+agent's float must therefore cost at least the commissions that it earns. Otherwise two agents and a customer could farm
+commissions.
 """
 
 from __future__ import annotations
@@ -204,13 +209,6 @@ def _pieces(old: Table, new: Table, currency: Currency) -> Iterator[tuple[int, i
         pending = (low, high, was, now)
     if pending is not None and pending[2] != pending[3]:
         yield pending
-
-
-# Detects tariffs under which people could profit by sending the same money round in a circle.
-#
-# The operator pays agents a commission on deposits, which are free; customers pay when they take money out. Every route
-# back into an agent's float must therefore cost at least the commissions that it earns. Otherwise two agents and a
-# customer could farm commissions.
 
 
 class Circle(NamedTuple):

@@ -10,7 +10,7 @@ from kibubu.payments.v1 import payments_pb2
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind, PaymentStatus
-from node.payments.fee_policies import BEARERS
+from node.payments.prices import BEARERS
 from node.products.reversals.orders import propose_reversal
 from tests.service.every_kind.ways import signed_by
 from tests.service.one_node import raw
