@@ -1,6 +1,6 @@
 """Changes the leader: by an election, or by a handover that leaves no gap that clients would notice.
 
-It decides when this node starts an election, and which vote requests reach pysyncobj's vote rule.
+`Elections` decides when this node starts an election, and which vote requests reach pysyncobj's vote rule.
 
 A node first asks whether a majority would vote for it (pre-vote), and a node that is in contact with a leader votes for
 nobody (leader stickiness). A node that was partitioned or paused therefore neither deposes the leader nor drives up the
@@ -24,6 +24,13 @@ from node.consensus.replication import Replicator
 PRE_VOTE_RETRY_SHARE = 0.4  # a fraction of the election time-out; the first pre-vote may have been just too early
 LEADER_LOST_SHARE = 0.3  # a fraction of the election time-out; a live leader reconnects sooner
 CROSSING_S = 0.05  # pre-votes of two nodes that start this close together count as simultaneous
+
+HANDOVER_S_MAX = 0.5
+SLOW_SYNC_US = 100_000  # a leader hands over if its syncs take longer, and SLOWER_FACTOR times as long as a peer's
+SLOWER_FACTOR = 5
+UNFIT_RETRY_S = 5.0
+
+HandoverCallback = Callable[[bool], None]
 
 
 @dataclass(slots=True)
@@ -137,20 +144,6 @@ class Elections:
         return now - self._leader_contact_at < self._sticky_s
 
 
-# Transfers leadership to another node without a gap that clients would notice.
-#
-# Proposals made during the transfer are held instead of refused. The target needs a few milliseconds to receive the
-# last entries and win the election, and the clients are then redirected to it. If it does not take over in time, this
-# node remains the leader.
-
-HANDOVER_S_MAX = 0.5
-SLOW_SYNC_US = 100_000  # a leader hands over if its syncs take longer, and SLOWER_FACTOR times as long as a peer's
-SLOWER_FACTOR = 5
-UNFIT_RETRY_S = 5.0
-
-HandoverCallback = Callable[[bool], None]
-
-
 @dataclass(slots=True)
 class Handover:
     target: str
@@ -161,6 +154,13 @@ class Handover:
 
 
 class Handovers:
+    """Transfers leadership to another node without a gap that clients would notice.
+
+    Proposals made during the transfer are held instead of refused. The target needs a few milliseconds to receive the
+    last entries and win the election, and the clients are then redirected to it. If it does not take over in time, this
+    node remains the leader.
+    """
+
     def __init__(
         self, raft: RaftState, log: RaftLog, clock: Clock, send: Send, replicator: Replicator, disk: DiskHealth
     ) -> None:

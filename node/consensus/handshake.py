@@ -1,10 +1,8 @@
 """Compares what two nodes declare when a link opens: the age of their data, and the settings that must be equal.
 
-A node with data from before a restore cannot rejoin the cluster.
-
-Both ends of a peer link send their generation (node/ledger/generation.py) and the time of their last entry as metadata.
-When two generations meet, the node with the older one stops. The restored node never stops, because it holds the data
-that the operators chose to continue with.
+A node with data from before a restore cannot rejoin the cluster. Both ends of a peer link send their generation
+(node/ledger/generation.py) and the time of their last entry as metadata. When two generations meet, the node with the
+older one stops. The restored node never stops, because it holds the data that the operators chose to continue with.
 """
 
 from __future__ import annotations
@@ -17,6 +15,9 @@ from node.ledger.generation import Generation, parse_generation
 
 _GENERATION, _ENDS = "kibubu-generation", "kibubu-log-ends"
 Metadata = Iterable[tuple[str, str | bytes]]
+
+SETTINGS_KEY = "kibubu-settings"
+OPERATOR_SETTING = "operator"  # Nodes that differ in this setting refuse each other's links.
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,17 +75,12 @@ def must_wait(peer: str, theirs: DataAge, mine: DataAge, *, joins: bool) -> str:
     return ""
 
 
-# Compares the settings that must be the same on all nodes.
-#
-# Each node sends a digest of every such setting in the metadata of its links. Older releases send none, and are not
-# counted as different.
-
-SETTINGS_KEY = "kibubu-settings"
-OPERATOR_SETTING = "operator"  # Nodes that differ in this setting refuse each other's links.
-
-
 class PeerSettings:
-    """The setting digests of this node and its peers. It is thread-safe, because a peer's are replaced as a whole."""
+    """The setting digests of this node and its peers. It is thread-safe, because a peer's are replaced as a whole.
+
+    Each node sends a digest of every setting that must be the same on all nodes, in the metadata of its links. Older
+    releases send none, and are not counted as different.
+    """
 
     def __init__(self, own: Mapping[str, str] | None = None) -> None:
         """Store this node's digests by setting name. Names and digests must contain no comma or equals sign."""
@@ -96,7 +92,7 @@ class PeerSettings:
         text = ",".join(f"{name}={digest}" for name, digest in self.own.items())
         return ((SETTINGS_KEY, text),) if text else ()
 
-    def record(self, peer_id: str, metadata: Iterable[tuple[str, str | bytes]] | None) -> None:
+    def record(self, peer_id: str, metadata: Metadata | None) -> None:
         text = str(dict(metadata or ()).get(SETTINGS_KEY, ""))
         pairs = (one.partition("=") for one in text.split(",") if one)
         self._peer_digests[peer_id] = {name: digest for name, _, digest in pairs}

@@ -21,6 +21,8 @@ __all__ = ["SnapshotInfo", "SpaceLevel"]
 
 MEBIBYTE = 1 << 20
 
+Randomness = random.Random  # The simulator passes a seeded instance to the engine.
+
 
 class FatalRaftError(Exception):
     """A Raft safety invariant is broken. The node must stop before it votes or acknowledges anything more."""
@@ -236,9 +238,6 @@ class PeerTransport(Protocol):
         ...
 
     def stop(self) -> None: ...
-
-
-Randomness = random.Random  # The simulator passes a seeded instance to the engine.
 
 
 class SystemClock:

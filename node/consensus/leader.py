@@ -1,7 +1,6 @@
 """Implements the leader's role: it accepts and replicates proposals, counts acknowledgements and confirms reads.
 
-Linearizable reads do not write to the log (Raft's ReadIndex). The leader also decides when a node that lost its disk
-may vote again.
+The leader also decides when a node that lost its disk may vote again.
 """
 
 from __future__ import annotations
@@ -19,11 +18,7 @@ from node.consensus.raft_state import RaftState
 from node.consensus.replication import LeaderView, Replicator
 from node.consensus.snapshots import SnapshotSender
 
-# Implements linearizable reads without writing to the log (Raft's ReadIndex).
-#
-# One quorum round confirms, for all waiting reads, that this node is still the leader. A read is served at the commit
-# index of its arrival, once a majority has answered a message that was sent after the arrival. It also waits until the
-# leader's own no-op entry is applied, because until then the leader does not know what its predecessors committed.
+COMMIT_NOTICE_S = 0.01  # how long a new commit index waits for an Append that would carry it anyway
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +29,14 @@ class _WaitingRead:
 
 
 class ReadRounds:
+    """Implements linearizable reads without writing to the log (Raft's ReadIndex).
+
+    One quorum round confirms, for all waiting reads, that this node is still the leader. A read is served at the commit
+    index of its arrival, once a majority has answered a message that was sent after the arrival. It also waits until
+    the leader's own no-op entry is applied, because until then the leader does not know what its predecessors
+    committed.
+    """
+
     def __init__(self) -> None:
         self.round = 0  # never decreases within a process; replies from older terms are dropped anyway
         self._arrived: list[ReadCallback] = []
@@ -81,14 +84,6 @@ class ReadRounds:
             callback(None)
 
 
-# Decides, on the leader, when a node that lost its disk may vote again.
-#
-# Such a node has forgotten its votes and acknowledgements, so it does not count until it has every entry that may have
-# been committed before it joined. The leader first waits for a reply from every other node in this term. That proves
-# that the forgotten votes and acknowledgements can no longer elect a leader or commit an entry. The leader then appends
-# an entry that the node must receive.
-
-
 @dataclass(slots=True)
 class Join:
     read_round: int  # the quorum round to which every other node must have replied
@@ -96,6 +91,14 @@ class Join:
 
 
 class Joining:
+    """Decides, on the leader, when a node that lost its disk may vote again.
+
+    Such a node has forgotten its votes and acknowledgements, so it does not count until it has every entry that may
+    have been committed before it joined. The leader first waits for a reply from every other node in this term. That
+    proves that the forgotten votes and acknowledgements can no longer elect a leader or commit an entry. The leader
+    then appends an entry that the node must receive.
+    """
+
     def __init__(self, raft: RaftState, log: RaftLog, send: Send, replicator: Replicator, reads: ReadRounds) -> None:
         self._raft, self._log, self._send, self._replicator, self._reads = raft, log, send, replicator, reads
         self._joins: dict[str, Join] = {}
@@ -131,9 +134,6 @@ class Joining:
         """Return whether every other node is a voter and has replied since `peer` joined."""
         others = (progress for other, progress in self._replicator.peers.items() if other != peer)
         return all(progress.voter and progress.read_round >= join.read_round for progress in others)
-
-
-COMMIT_NOTICE_S = 0.01  # how long a new commit index waits for an Append that would carry it anyway
 
 
 class Leader:

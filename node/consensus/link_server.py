@@ -40,6 +40,8 @@ RULES_KEY = "kibubu-rules"  # metadata in both directions: the newest ledger rul
 RULES_KNOWN = ((RULES_KEY, str(ruleset.NEWEST)),)
 _log = logging.getLogger("kibubu.consensus")
 
+_End = tuple[grpc.StatusCode, str]  # why a stream must be closed
+
 
 def rules_known(metadata: Iterable[tuple[str, str | bytes]] | None) -> int:
     """Return the newest rules version that a peer supports. A release that sends none supports only the first."""
@@ -51,7 +53,7 @@ class LinkRefusedError(Exception):
     """A peer may not open a link to this node. The message is sent to the peer and logged."""
 
 
-def node_of_certificate(auth_context: Mapping[str, bytes | Iterable[bytes]]) -> str:
+def _node_of_certificate(auth_context: Mapping[str, bytes | Iterable[bytes]]) -> str:
     """Return the node ID in a certificate's only URI name. Raise LinkRefusedError if it is not a node's certificate."""
     named = auth_context.get("peer_uri", ())
     uris = [named] if isinstance(named, bytes) else list(named)
@@ -64,7 +66,7 @@ def node_of_certificate(auth_context: Mapping[str, bytes | Iterable[bytes]]) -> 
     return node_id
 
 
-def check_hello(hello: Hello, certified_id: str, config: ConsensusConfig) -> None:
+def _check_hello(hello: Hello, certified_id: str, config: ConsensusConfig) -> None:
     if hello.cluster_id != config.cluster_id:
         raise LinkRefusedError(f"cluster {hello.cluster_id!r} is not this cluster, {config.cluster_id!r}")
     if hello.node_id != certified_id:
@@ -77,7 +79,7 @@ def check_hello(hello: Hello, certified_id: str, config: ConsensusConfig) -> Non
         )
 
 
-def check_life(hello: Hello, theirs: DataAge, events: TransportEvents) -> None:
+def _check_life(hello: Hello, theirs: DataAge, events: TransportEvents) -> None:
     mine = events.data_age()
     if hello.voter and (reason := must_stop(hello.node_id, theirs, mine)):
         raise LinkRefusedError(f"{OUTDATED}: {reason}")
@@ -91,9 +93,6 @@ def check_life(hello: Hello, theirs: DataAge, events: TransportEvents) -> None:
     reason = events.introduced(hello.node_id, seen, voter=hello.voter)
     if reason:
         raise LinkRefusedError(f"{OUTDATED}: {reason}. Its log {theirs}, and this node's log {mine}")
-
-
-_End = tuple[grpc.StatusCode, str]  # why a stream must be closed
 
 
 class LinkServer(grpc.GenericRpcHandler):
@@ -129,11 +128,11 @@ class LinkServer(grpc.GenericRpcHandler):
         events = self._events
         try:
             # Check the certificate first, so that a caller with another role cannot occupy a thread by sending nothing.
-            certified_id = node_of_certificate(context.auth_context())
+            certified_id = _node_of_certificate(context.auth_context())
             if self._is_withdrawn(context.auth_context()):
                 raise LinkRefusedError(f"the certificate of {certified_id!r} was revoked")
             hello = decode_hello(next(requests, raft_pb2.LinkFrame()).frame)
-            check_hello(hello, certified_id, self._config)
+            _check_hello(hello, certified_id, self._config)
             self._config.settings.record(hello.node_id, context.invocation_metadata())
             if self._config.settings.compared().get((OPERATOR_SETTING, hello.node_id)):
                 raise LinkRefusedError(
@@ -204,7 +203,7 @@ class LinkServer(grpc.GenericRpcHandler):
                     f"stream {hello.epoch} of {hello.node_id!r} is older than {epoch}, its current stream"
                 )
             if events is not None:
-                check_life(hello, age_in(call.invocation_metadata()), events)
+                _check_life(hello, age_in(call.invocation_metadata()), events)
             self._newest[hello.node_id] = (hello.incarnation, hello.epoch)
             older, self._calls[hello.node_id] = self._calls.get(hello.node_id), call
         if older is not None:

@@ -1,7 +1,6 @@
 """Handles the syncs of this node's log: the messages that wait for one, the disk's health, and the sync counts.
 
 Votes and acknowledgements are held back until the log is synced, because each asserts that something is on disk.
-Nodes exchange their counts of syncs, so that they can recognise an old copy of a peer's data folder.
 """
 
 from __future__ import annotations
@@ -13,15 +12,16 @@ from node.consensus.interfaces import ConsensusConfig, RaftLog, SpaceLevel
 from node.consensus.messages import AppendReply, Message, Send, Syncs
 from node.storage.journal.member import PeerRun, ProcessRun
 
-# Tracks the free space and sync time of this node's disk.
-#
-# Followers report both to the leader, which transfers leadership if its own disk is nearly full or slow.
-
 SYNC_WEIGHT = 0.2  # the weight of the newest sync in the moving average
 SYNC_US_MAX = 0xFFFF_FFFF
 
 
 class DiskHealth:
+    """Tracks the free space and sync time of this node's disk.
+
+    Followers report both to the leader, which transfers leadership if its own disk is nearly full or slow.
+    """
+
     def __init__(self) -> None:
         self.room = SpaceLevel.OK
         self.sync_us = 0  # moving average
@@ -55,13 +55,13 @@ class DeferredAcks:
                 self._send(peer, message)
 
 
-# Exchanges each node's count of journal syncs, so that nodes can recognise an old copy of a peer's data folder.
-#
-# Each node broadcasts its own count and the counts that it knows of the others. A count is sent only after its sync has
-# completed, so no crash can undo it. Receivers store it with their next sync.
-
-
 class SyncCounts:
+    """Exchanges each node's count of journal syncs, so that nodes can recognise an old copy of a peer's data folder.
+
+    Each node broadcasts its own count and the counts that it knows of the others. A count is sent only after its sync
+    has completed, so no crash can undo it. Receivers store it with their next sync.
+    """
+
     def __init__(self, config: ConsensusConfig, log: RaftLog, clock: Clock, send: Send) -> None:
         self._config, self._log, self._clock, self._send = config, log, clock, send
         self._peers = tuple(config.other_peers())

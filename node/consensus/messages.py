@@ -2,6 +2,8 @@
 
 Every message carries its term, and every reply identifies its request, so that late, duplicated and unrelated messages
 can be recognised and dropped.
+
+Frames contain only fixed structs and raw bytes, so decoding one can never execute code.
 """
 
 from __future__ import annotations
@@ -14,6 +16,10 @@ from typing import Any
 from zlib_ng.zlib_ng import crc32
 
 from node.ledger.entry import ENTRY_BYTES_MAX
+
+PROTOCOL_VERSION = 3
+FRAME_BYTES_MAX = ENTRY_BYTES_MAX + (4 << 20) + 4_096
+ID_BYTES_MAX = 64
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,15 +181,6 @@ Message = (
 Send = Callable[[str, Message], bool]  # sends to a peer, and returns False if the message was dropped
 
 
-# Encodes and decodes the messages between nodes (messages.py) as packed little-endian frames.
-#
-# Frames contain only fixed structs and raw bytes, so decoding one can never execute code.
-
-PROTOCOL_VERSION = 3
-FRAME_BYTES_MAX = ENTRY_BYTES_MAX + (4 << 20) + 4_096
-ID_BYTES_MAX = 64
-
-
 class MalformedFrameError(Exception):
     """A peer sent bytes that are not a valid frame of this protocol."""
 
@@ -193,35 +190,27 @@ _PRE_VOTE, _PRE_VOTE_GRANT, _TIMEOUT_NOW, _PROMOTE = range(7, 11)
 _SNAPSHOT_OFFER, _SNAPSHOT_REQUEST, _SNAPSHOT_CHUNK, _SYNCS, _WALL_CLOCK, _STATE_HASH = range(11, 17)
 _HELLO_FORM = struct.Struct("<BHQQQQ?BBBB")  # followed by the three names and the `began` pairs
 _BEGAN_FORM = struct.Struct("<QQ")
-_PRE_VOTE_FORM = struct.Struct("<BQQQ")
-_REQUEST_VOTE_FORM = struct.Struct("<BQQQ?")
 _TERM_FORM = struct.Struct("<BQ")
 _APPEND_FORM = struct.Struct("<BQQQQQQI")
 _ENTRY_FORM = struct.Struct("<QI")
 # flags: 1 is success, 2 is non-voter; bits 2 and up are the free-space level
 _APPEND_REPLY_FORM = struct.Struct("<BQQQBQI")
-_PROMOTE_FORM = struct.Struct("<BQQ")
-_WALL_CLOCK_FORM = struct.Struct("<BQq")
-_STATE_HASH_FORM = struct.Struct("<BQQ32s")
 _SYNCS_FORM = struct.Struct("<BQB")
-_COUNT_FORM = struct.Struct(
-    "<BQQQ"
-)  # length of the node ID, which follows; `ProcessRun.since`, `ProcessRun.starts`; syncs
-_SNAPSHOT_OFFER_FORM = struct.Struct("<BQQQQ32s")
-_SNAPSHOT_REQUEST_FORM = struct.Struct("<BQ32sQ")
+# length of the node ID, which follows; `ProcessRun.since`, `ProcessRun.starts`; syncs
+_COUNT_FORM = struct.Struct("<BQQQ")
 _SNAPSHOT_CHUNK_FORM = struct.Struct("<BQ32sQI")  # the last field is the CRC-32 of the data that follows
 _PLAIN: dict[int, tuple[Callable[..., Message], struct.Struct]] = {  # messages whose fields are packed in order
-    _REQUEST_VOTE: (RequestVote, _REQUEST_VOTE_FORM),
+    _REQUEST_VOTE: (RequestVote, struct.Struct("<BQQQ?")),
     _VOTE: (Vote, _TERM_FORM),
     _TERM_HINT: (TermHint, _TERM_FORM),
-    _PRE_VOTE: (PreVote, _PRE_VOTE_FORM),
+    _PRE_VOTE: (PreVote, struct.Struct("<BQQQ")),
     _PRE_VOTE_GRANT: (PreVoteGrant, _TERM_FORM),
     _TIMEOUT_NOW: (TimeoutNow, _TERM_FORM),
-    _PROMOTE: (Promote, _PROMOTE_FORM),
-    _WALL_CLOCK: (WallClock, _WALL_CLOCK_FORM),
-    _STATE_HASH: (StateHash, _STATE_HASH_FORM),
-    _SNAPSHOT_OFFER: (SnapshotOffer, _SNAPSHOT_OFFER_FORM),
-    _SNAPSHOT_REQUEST: (SnapshotRequest, _SNAPSHOT_REQUEST_FORM),
+    _PROMOTE: (Promote, struct.Struct("<BQQ")),
+    _WALL_CLOCK: (WallClock, struct.Struct("<BQq")),
+    _STATE_HASH: (StateHash, struct.Struct("<BQQ32s")),
+    _SNAPSHOT_OFFER: (SnapshotOffer, struct.Struct("<BQQQQ32s")),
+    _SNAPSHOT_REQUEST: (SnapshotRequest, struct.Struct("<BQ32sQ")),
 }
 _PLAIN_KINDS = {message: (form, kind) for kind, (message, form) in _PLAIN.items()}
 

@@ -1,9 +1,8 @@
 """Tracks proposals, and applies entries to the state machine once they are committed and on this node's disk.
 
-Each proposal gets exactly one outcome, which states only what is certain.
-
-A proposal is DISCARDED only when another entry was applied at its index. Losing leadership proves nothing, so callers
-wait a little longer for a definite outcome and then receive UNKNOWN.
+Each proposal gets exactly one outcome, which states only what is certain. A proposal is DISCARDED only when another
+entry was applied at its index. Losing leadership proves nothing, so callers wait a little longer for a definite outcome
+and then receive UNKNOWN.
 """
 
 from __future__ import annotations
@@ -14,6 +13,10 @@ from dataclasses import dataclass
 from node.consensus.contract import Clock, LogEntry, ProposalCallback, ProposalOutcome, ProposalStatus, StateMachine
 from node.consensus.interfaces import ConsensusConfig, FatalRaftError, RaftLog
 from node.consensus.raft_state import RaftState
+
+APPLY_ENTRIES_MAX = 256
+APPLY_TOGETHER = 32
+APPLY_S_MAX = 0.02  # for each loop iteration: a node that replays hours of log must stay in contact with its peers
 
 
 @dataclass(slots=True)
@@ -97,11 +100,6 @@ class Proposals:
         self.finished_count += 1
         self.finished_bytes += proposal.size
         proposal.finish(status, position, result)
-
-
-APPLY_ENTRIES_MAX = 256
-APPLY_TOGETHER = 32
-APPLY_S_MAX = 0.02  # for each loop iteration: a node that replays hours of log must stay in contact with its peers
 
 
 class Applier:

@@ -19,6 +19,9 @@ from node.consensus.interfaces import ConsensusConfig, FatalRaftError, RaftLog, 
 from node.consensus.messages import RequestVote, Vote
 from node.consensus.pinned import RAFT_STATE, Journal, Node, SyncObj, SyncObjConf, Transport, bind
 
+ROLES = {RAFT_STATE.FOLLOWER: "follower", RAFT_STATE.CANDIDATE: "candidate", RAFT_STATE.LEADER: "leader"}
+_LEADER: int = RAFT_STATE.LEADER
+
 
 class CoreTransport(Transport):  # type: ignore[misc]  # the library has no types
     """A transport for the two vote messages that pysyncobj still sends. Incoming messages go to `SafeRaft.step`."""
@@ -65,7 +68,7 @@ class JournalView(Journal):  # type: ignore[misc]  # the library has no types
         self._log.set_commit(index)
 
 
-def conf_of(config: ConsensusConfig, log: RaftLog) -> SyncObjConf:
+def _conf_of(config: ConsensusConfig, log: RaftLog) -> SyncObjConf:
     return SyncObjConf(
         autoTick=False,
         raftMinTimeout=config.election_timeout_min_s,
@@ -111,10 +114,6 @@ def check_disks(log: RaftLog, state_machine: StateMachine) -> None:
         )
 
 
-ROLES = {RAFT_STATE.FOLLOWER: "follower", RAFT_STATE.CANDIDATE: "candidate", RAFT_STATE.LEADER: "leader"}
-_LEADER: int = RAFT_STATE.LEADER
-
-
 @dataclass(frozen=True, slots=True)
 class Hooks:
     """The functions that run in place of pysyncobj's own steps."""
@@ -146,7 +145,7 @@ class RaftState(SyncObj):  # type: ignore[misc]  # the library has no types
         self.majority = (len(self.peers) + 1) // 2 + 1
         self.bind_thread()
         transport = CoreTransport(lambda peer, message: self.hooks.send(peer, message))
-        super().__init__(Node(config.node_id), self._nodes.values(), conf=conf_of(config, log), transport=transport)
+        super().__init__(Node(config.node_id), self._nodes.values(), conf=_conf_of(config, log), transport=transport)
         self._SyncObj__raftLastApplied = applied_index
         self._SyncObj__raftCommitIndex = max(log.commit_index, applied_index)
 
