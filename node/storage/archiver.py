@@ -1,7 +1,8 @@
 """Moves the oldest entries from LMDB into the archive, drops expired records, and scrubs the archive's files.
 
-The live copy of a record is dropped once its retention has ended and the entry that wrote it is archived. The scrubber
-reports files that are missing, damaged or unknown. Entries move one segment at a time:
+The scrubber reports files that are missing, damaged or unknown.
+
+Entries move one segment at a time:
 
 1. The entries are read, and must continue the hash chain.
 2. Their files are written and synced, then read back from the disk and compared with the entries.
@@ -22,7 +23,6 @@ from typing import NamedTuple
 
 from node.ledger import ruleset
 from node.ledger.history import AppliedBatch, Document
-from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.state import CHAIN_START, chain_hash
 from node.storage.archive import catalog, encryption
 from node.storage.archive.catalog import ArchiveError, ArchiveFile, Segment
@@ -34,27 +34,34 @@ from node.storage.books.scrub import STEP_BYTES
 from node.storage.disk.checksums import DamagedDataError
 from node.storage.disk.host import free_bytes
 
-# Drops the live copies of records whose retention has ended, once the entries that wrote them are archived.
-#
-# The archived entry contains the record's body, so nothing is lost, and a read finds the body there. The mover follows
-# the archive with a position of its own, so it resumes after a crash and also covers an archive of an earlier release.
-
-RECORD_STEP_BYTES, RECORD_STEPS_MAX = (
-    256 << 10,
-    128,
-)  # of stored batches in one transaction, and transactions in one call
+RECORD_STEP_BYTES = 256 << 10  # of stored batches in one transaction
+RECORD_STEPS_MAX = 128  # transactions in one call
 
 Retentions = Mapping[str, Callable[[bytes], bool]]
 """The kinds whose replaced versions leave the live database. Each function says whether a current body leaves too."""
 
+SEGMENT_BYTES = 32 << 20  # a segment ends with the stored batch that reaches this size
+GROUP_BYTES = 256 << 10  # the same for a row group, which is one step of work
+DELETED_AT_ONCE_MAX = 512
+DAY_NS = 86_400 * 10**9
+
+_log = logging.getLogger("kibubu.storage")
+
 
 class RecordMover:
+    """Drops the live copies of records whose retention has ended, once the entries that wrote them are archived.
+
+    The archived entry contains the record's body, so nothing is lost, and a read finds the body there. The mover
+    follows the archive with a position of its own, so it resumes after a crash and also covers an archive of an earlier
+    release.
+    """
+
     def __init__(self, store: LedgerStore, retentions: Retentions, pause: Callable[[], None]) -> None:
         self._store, self._db, self._retentions, self._pause = store, store.database, retentions, pause
 
     def move_next(self) -> bool:
         """Handle the next archived entries. Return False if none is left, or if an older node may get this database."""
-        if not self._retentions or self._store.rules < ATOMIC_GROUPS:
+        if not self._retentions or self._store.rules < ruleset.ATOMIC_GROUPS:
             return False
         return bool([*islice(iter(self._step, False), RECORD_STEPS_MAX)])
 
@@ -84,12 +91,6 @@ class RecordMover:
             yield replaced
             if replaced.position < position:
                 return
-
-
-SEGMENT_BYTES = 32 << 20  # a segment ends with the stored batch that reaches this size
-GROUP_BYTES = 256 << 10  # the same for a row group, which is one step of work
-DELETED_AT_ONCE_MAX = 512
-DAY_NS = 86_400 * 10**9
 
 
 class NotMovedError(Exception):
@@ -283,9 +284,6 @@ class Mover:
             self._db.delete_archived(DELETED_AT_ONCE_MAX)
 
 
-_log = logging.getLogger("kibubu.storage")
-
-
 class ArchiveScrubber:
     """The scrubber of one archive. Only one thread may call `step`; the other methods are thread-safe."""
 
@@ -323,9 +321,8 @@ class ArchiveScrubber:
 
         Missing files come first in the result, because a pass may take days.
         """
-        names = set(
-            catalog.file_names_in(self._folder)
-        )  # List the folder first, because a move may add to both meanwhile.
+        # List the folder first, because a move may add to both meanwhile.
+        names = set(catalog.file_names_in(self._folder))
         with self._store.database.snapshot() as snapshot:
             listed, newest = snapshot.catalog.files(), snapshot.catalog.newest()
         known = {file.name for file in listed}

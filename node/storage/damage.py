@@ -1,7 +1,8 @@
 """Handles data that is damaged or has diverged. In both cases the node stops and marks its data folder.
 
 At its next start, a damaged node sets all data aside and rejoins as an empty node. A node whose ledger has diverged
-does not start until an operator has investigated.
+does not start until an operator has investigated. Otherwise it could become the leader, and its wrong ledger would be
+used.
 """
 
 from __future__ import annotations
@@ -36,6 +37,8 @@ DAMAGE = (
     lmdb.VersionMismatchError,
 )
 STORAGE_FAILURES = (*DAMAGE, lmdb.Error)
+
+DIVERGED_MARK = "differs"
 
 
 class DamagedFolderError(Exception):
@@ -91,13 +94,6 @@ def _may_have_voted(journal: Path) -> bool:
         return is_cut_off or decode_member(last.state.member).voter
     except Exception:
         return True
-
-
-# Keeps a node whose ledger has diverged from starting until an operator has investigated.
-#
-# Otherwise it could become the leader, and its wrong ledger would be used.
-
-DIVERGED_MARK = "differs"
 
 
 def mark_diverged(folder: Path, reason: str) -> None:

@@ -9,9 +9,9 @@ the recorded progress may be lost in a power cut or a failed sync, whatever a re
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 import json
+from contextlib import closing, suppress
 from dataclasses import asdict, dataclass
 from typing import Any
 
@@ -127,11 +127,8 @@ def bytes_in(folder: Folder) -> int:
     """Return the size of what has been received so far."""
     if DATA not in folder.names():
         return 0
-    file = folder.open(DATA)
-    try:
+    with closing(folder.open(DATA)) as file:
         return file.size
-    finally:
-        file.close()
 
 
 def forget(folder: Folder) -> None:
@@ -148,7 +145,7 @@ def forget_if_passed(folder: Folder, position: int) -> None:
 
 def _read_note(folder: Folder) -> tuple[SnapshotInfo | None, int]:
     """Return which snapshot is being received and how many bytes are synced, or (None, 0)."""
-    with contextlib.suppress(FileNotFoundError, SnapshotError):
+    with suppress(FileNotFoundError, SnapshotError):
         fields: dict[str, Any] = json.loads(unchecked(content_of(folder, INFO), INFO))
         info = SnapshotInfo(fields["position"], fields["size"], bytes.fromhex(fields["digest"]))
         return info, fields.get("synced", 0)  # older releases do not record it

@@ -1,8 +1,7 @@
 """Describes a backup: its manifest, where its ledger ends, and the markers that record where a node's backups end.
 
-The manifest is written last. Backups of release 0.1.0 have none.
-
-The manifest shows whether a copy is complete before LMDB opens it, because LMDB crashes the process on missing pages.
+The manifest is written last. It shows whether a copy is complete before LMDB opens it, because LMDB crashes the process
+on missing pages. Backups of release 0.1.0 have none.
 """
 
 from __future__ import annotations
@@ -11,10 +10,12 @@ import json
 import signal
 import subprocess
 import sys
+from collections.abc import Callable
 from contextlib import closing
 from dataclasses import asdict, dataclass, fields
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Any, TypeVar
 
 import lmdb
 import msgspec
@@ -36,6 +37,12 @@ _HASHED_AT_ONCE = 4 << 20
 _HEADER_BYTES = 8_192  # LMDB's first two pages, which give the number of pages
 _LEDGER_READ_S_MAX = 15
 _READ_THROUGH = "import sys, pathlib, node.storage.books.ledger_db as db; db.read_copy(pathlib.Path(sys.argv[1]))"
+
+LAST_BACKUP, LAST_CHECKED_BACKUP = "last-backup", "last-checked-backup"  # files in the node's data folder
+STORE_DAMAGED = "backup-store-damaged"  # an empty file there that exists while the backup store has damaged copies
+BACKUP_FAILED = "backup-failed"  # an empty file there that exists if the last scheduled backup failed
+MARK_FORMAT = 1
+_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,12 +149,6 @@ def _reading_status(data: Path, timeout_s: float | None = None) -> int:
     return subprocess.run(command, capture_output=True, check=False, timeout=timeout_s).returncode
 
 
-LAST_BACKUP, LAST_CHECKED_BACKUP = "last-backup", "last-checked-backup"  # files in the node's data folder
-STORE_DAMAGED = "backup-store-damaged"  # an empty file there that exists while the backup store has damaged copies
-BACKUP_FAILED = "backup-failed"  # an empty file there that exists if the last scheduled backup failed
-MARK_FORMAT = 1
-
-
 @dataclass(frozen=True, slots=True, order=True)
 class LedgerEnd:
     position: int = 0
@@ -165,30 +166,28 @@ class LedgerEnd:
 
 def end_of(folder: Path) -> LedgerEnd | None:
     """Return the end of a backup or of a stopped node's last checkpoint, or None if there is no readable ledger."""
-    try:
-        if not (folder / DATA).exists() or crashes_its_reader(folder / DATA):
-            return None
-        with closing(lmdb.open(str(folder), readonly=True, lock=False, max_dbs=1)) as env:
-            meta = env.open_db(b"meta", create=False)
-            with env.begin() as txn:
-                state = state_in(txn, meta)
-    except STORAGE_FAILURES:
-        return None
-    return LedgerEnd(state.position, state.timestamp_ns, state.transfers_total)
+    state = _read_database(folder, b"meta", state_in)
+    return LedgerEnd(state.position, state.timestamp_ns, state.transfers_total) if state is not None else None
 
 
 def master_fingerprint_of(folder: Path) -> str:
     """Return the fingerprint of the master key of a backup or a stopped node's ledger, or "" if it names none."""
+    name = personal_data.KIND, personal_data.MASTER_KEY
+    versions = _read_database(folder, b"documents", lambda txn, stored: list(documents.versions(txn, stored, *name)))
+    return msgspec.json.decode(versions[0].body, type=personal_data.MasterKeyInUse).fingerprint if versions else ""
+
+
+def _read_database(folder: Path, name: bytes, read: Callable[[Any, Any], _T]) -> _T | None:
+    """Return what `read` finds in one database of a closed ledger, or None if there is no readable ledger."""
     try:
         if not (folder / DATA).exists() or crashes_its_reader(folder / DATA):
-            return ""
+            return None
         with closing(lmdb.open(str(folder), readonly=True, lock=False, max_dbs=1)) as env:
-            stored = env.open_db(b"documents", create=False)
+            database = env.open_db(name, create=False)
             with env.begin() as txn:
-                versions = list(documents.versions(txn, stored, personal_data.KIND, personal_data.MASTER_KEY))
+                return read(txn, database)
     except STORAGE_FAILURES:
-        return ""
-    return msgspec.json.decode(versions[0].body, type=personal_data.MasterKeyInUse).fingerprint if versions else ""
+        return None
 
 
 def write_mark(path: Path, end: LedgerEnd) -> None:

@@ -46,6 +46,8 @@ ROOM_SHARE = 1.2  # this many times a snapshot's size must be free before it is 
 _READ_AT_ONCE = 1 << 20
 _log = logging.getLogger("kibubu.storage")
 
+Adopt = Callable[[Path, int], None]
+
 
 @dataclass(frozen=True, slots=True)
 class Mark:
@@ -224,11 +226,9 @@ class SnapshotFiles:
 
     def _what_would_help(self) -> str:
         damaged = self._folder.parent / SET_ASIDE
-        return (
-            f"move {damaged} to another disk"
-            if damaged.exists()
-            else ("move its own data away, and it rejoins as an empty node")
-        )
+        if damaged.exists():
+            return f"move {damaged} to another disk"
+        return "move its own data away, and it rejoins as an empty node"
 
     def received(self, info: SnapshotInfo) -> int:
         if self._incoming is not None:
@@ -283,9 +283,6 @@ def check_room(folder: Path, bytes_needed: int, host: Host = SYSTEM_HOST) -> Non
             f"{folder} has no room for a copy of {bytes_needed >> 20} MiB: {wanted >> 20} MiB must be "
             f"free, but only {free >> 20} MiB are"
         )
-
-
-Adopt = Callable[[Path, int], None]
 
 
 def install_if_marked(folder: Path, ledger: Path, log: InstallableLog, adopt: Adopt) -> Mark | None:

@@ -29,6 +29,8 @@ from node.storage.disk.files import SystemFolder, sync_path
 FOLDER = "archive"  # beside the ledger's data.mdb
 _NEWEST, _PREFIX = b"archive", b"archive/"
 
+WRITING = "writing.tmp"
+
 
 class ArchiveError(BrokenHistoryError):
     """An archive file is missing or damaged. The message names it.
@@ -108,9 +110,6 @@ def _key(position: int) -> bytes:
 
 def _segment(key: Any, value: Any) -> Segment:
     return msgspec.msgpack.decode(verified_value("meta", key, value), type=Segment)
-
-
-WRITING = "writing.tmp"
 
 
 def file_name_of(table: str, time_ns: int, first: int, last: int) -> str:

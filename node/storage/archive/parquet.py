@@ -1,10 +1,9 @@
 """Writes and reads the archive's Parquet files. No other module of the archive imports pyarrow.
 
-The file of entries has one row for each stored batch, byte for byte. The tables for analysts have one row for each
-transfer and each payment. Arrow arrays are built directly from buffers, because `pyarrow.array` would import pandas
-into a running node.
+The file of entries has one row for each stored batch, byte for byte. It has few columns and small row groups, because
+an account's history refers to single entries all over the archive.
 
-It has few columns and small row groups, because an account's history refers to single entries all over the archive.
+Arrow arrays are built directly from buffers, because `pyarrow.array` would import pandas into a running node.
 """
 
 from __future__ import annotations
@@ -34,33 +33,36 @@ from node.storage.batch_codec import (
     without_chain_hash,
 )
 
+_CONTENT = ["chain_hash", "batch"]
+_SCHEMA = pa.schema([("position", pa.int64()), *((name, pa.binary()) for name in _CONTENT)])
+_DIGEST_BYTES = 16
 
-def number_array(values: npt.NDArray[Any], kind: Any = None) -> Any:
+_LEFT_TO_PENDING = ("debit_account", "credit_account", "amount_minor", "ledger")
+_OF_PAYMENT = ("payer_account", "payee_account", "amount_minor", "fee_minor", "excise_minor", "ledger")
+_FEW_VALUES = ["code", "kind", "status", "decision", "ledger", "flags"]
+
+
+def _number_array(values: npt.NDArray[Any], kind: Any = None) -> Any:
     kind = pa.from_numpy_dtype(values.dtype) if kind is None else kind
     return pa.Array.from_buffers(kind, len(values), [None, pa.py_buffer(values.tobytes())])
 
 
-def truth_array(values: npt.NDArray[np.bool_]) -> Any:
+def _truth_array(values: npt.NDArray[np.bool_]) -> Any:
     return pa.Array.from_buffers(pa.bool_(), len(values), [None, pa.py_buffer(np.packbits(values, bitorder="little"))])
 
 
-def binary_array(values: Sequence[bytes]) -> Any:
+def _binary_array(values: Sequence[bytes]) -> Any:
     offsets = np.cumsum([0, *map(len, values)], dtype=np.int32)
     buffers = [None, pa.py_buffer(offsets), pa.py_buffer(b"".join(values))]
     return pa.Array.from_buffers(pa.binary(), len(values), buffers)
 
 
-def text_array(values: Sequence[str]) -> Any:
-    return binary_array([value.encode() for value in values]).view(pa.string())
+def _text_array(values: Sequence[str]) -> Any:
+    return _binary_array([value.encode() for value in values]).view(pa.string())
 
 
-def arrow_table(columns: dict[str, Any]) -> Any:
+def _arrow_table(columns: dict[str, Any]) -> Any:
     return pa.Table.from_arrays(list(columns.values()), list(columns))
-
-
-_CONTENT = ["chain_hash", "batch"]
-_SCHEMA = pa.schema([("position", pa.int64()), *((name, pa.binary()) for name in _CONTENT)])
-_DIGEST_BYTES = 16
 
 
 class EntriesWriter:
@@ -78,11 +80,11 @@ class EntriesWriter:
         first = self._position
         hidden = [encryption.crypt(value, position, self._key) for position, value in enumerate(values, first)]
         columns = {
-            "position": number_array(np.arange(first, first + len(values))),
-            "chain_hash": binary_array([chain_hash_of(value) for value in values]),
-            "batch": binary_array([without_chain_hash(value) for value in hidden]),
+            "position": _number_array(np.arange(first, first + len(values))),
+            "chain_hash": _binary_array([chain_hash_of(value) for value in values]),
+            "batch": _binary_array([without_chain_hash(value) for value in hidden]),
         }
-        self._writer.write_table(arrow_table(columns))
+        self._writer.write_table(_arrow_table(columns))
         self.group_firsts.append(first)
         self.group_digests.append(_digest([columns[name] for name in _CONTENT]))
         self._position += len(values)
@@ -125,16 +127,12 @@ def _digest(columns: Sequence[Any]) -> bytes:
     return digest.digest(_DIGEST_BYTES)
 
 
-# Writes the archive's Parquet tables for analysts, with one row for each transfer and each payment.
-#
-# The tables are derived from the entries.
-
-_LEFT_TO_PENDING = ("debit_account", "credit_account", "amount_minor", "ledger")
-_OF_PAYMENT = ("payer_account", "payee_account", "amount_minor", "fee_minor", "excise_minor", "ledger")
-_FEW_VALUES = ["code", "kind", "status", "decision", "ledger", "flags"]
-
-
 class TablesWriter:
+    """Writes the archive's Parquet tables for analysts, with one row for each transfer and each payment.
+
+    The tables are derived from the entries.
+    """
+
     def __init__(self, first_seen: Callable[[int], FirstSeen]) -> None:
         self._first_seen = first_seen
         self._parts: dict[str, list[Any]] = {"transfers": [], "payments": []}
@@ -168,29 +166,29 @@ def _transfers(batches: list[OpenBatch], first_seen: Callable[[int], FirstSeen])
     columns = {
         **_places(batches, [len(one.entry.transfers) for one in batches]),
         **{name: _ids(records, name) for name in ("id", "group_id", "pending_id")},
-        **{name: number_array(records[name]) for name in (*_LEFT_TO_PENDING, "flags")},
+        **{name: _number_array(records[name]) for name in (*_LEFT_TO_PENDING, "flags")},
         "code": _names(records["code"], TransferCode),
         "status": _names(outcomes["status"], Status),
-        "is_retry": truth_array(is_retry),
-        "has_moved": truth_array(has_moved),
-        **{name: number_array(outcomes[name]) for name in ("debit_balance_minor", "credit_balance_minor")},
+        "is_retry": _truth_array(is_retry),
+        "has_moved": _truth_array(has_moved),
+        **{name: _number_array(outcomes[name]) for name in ("debit_balance_minor", "credit_balance_minor")},
         "narrative": _texts(records["narrative"]),
     }
-    return arrow_table(columns)
+    return _arrow_table(columns)
 
 
 def _payments(batches: list[OpenBatch]) -> Any:
     records = _joined([one.entry.payments for one in batches], PAYMENT)
     columns = {
         **_places(batches, [len(one.entry.payments) for one in batches]),
-        "id": text_array([f"{asked_id(record):032x}" for record in records]),
+        "id": _text_array([f"{asked_id(record):032x}" for record in records]),
         "kind": _names(records["kind"], PaymentKind),
-        **{name: number_array(records[name]) for name in (*_OF_PAYMENT, "first_transfer", "legs", "score_ppm")},
+        **{name: _number_array(records[name]) for name in (*_OF_PAYMENT, "first_transfer", "legs", "score_ppm")},
         "status": _names(records["status"], PaymentStatus),
         "decision": _names(records["decision"], FraudDecision),
         "reference": _texts(records["reference"]),
     }
-    return arrow_table(columns)
+    return _arrow_table(columns)
 
 
 def _joined(parts: list[Records], dtype: np.dtype[np.void]) -> Records:
@@ -201,22 +199,22 @@ def _places(batches: list[OpenBatch], counts: list[int]) -> dict[str, Any]:
     positions = np.repeat(np.array([one.batch.position for one in batches], np.int64), counts)
     times_us = np.repeat(np.array([one.batch.timestamp_ns // 1_000 for one in batches], np.int64), counts)
     return {
-        "position": number_array(positions),
-        "number": number_array(np.arange(len(positions)) - np.searchsorted(positions, positions)),
-        "time": number_array(times_us, pa.timestamp("us", "UTC")),
+        "position": _number_array(positions),
+        "number": _number_array(np.arange(len(positions)) - np.searchsorted(positions, positions)),
+        "time": _number_array(times_us, pa.timestamp("us", "UTC")),
     }
 
 
 def _ids(records: Records, name: str) -> Any:
     words = zip(records[f"{name}_hi"].tolist(), records[f"{name}_lo"].tolist(), strict=True)
-    return text_array([f"{high:016x}{low:016x}" if high or low else "" for high, low in words])
+    return _text_array([f"{high:016x}{low:016x}" if high or low else "" for high, low in words])
 
 
 def _names(values: Records, vocabulary: type[IntEnum]) -> Any:
     names = {member.value: member.name.lower() for member in vocabulary}
-    return text_array([names.get(value) or str(value) for value in values.tolist()])
+    return _text_array([names.get(value) or str(value) for value in values.tolist()])
 
 
 def _texts(values: Records) -> Any:
     """Convert NUL-padded fields to strings. Some kinds of payment store a binary ID there, whose bytes are escaped."""
-    return text_array([value.rstrip(b"\0").decode(errors="backslashreplace") for value in values.tolist()])
+    return _text_array([value.rstrip(b"\0").decode(errors="backslashreplace") for value in values.tolist()])

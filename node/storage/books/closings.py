@@ -1,9 +1,7 @@
 """Stores each account's closing balance for each local day, and adds up what the batches in between posted.
 
-Postings are calculated from the stored outcomes, independently of the kernel.
-
-A report on a past day starts from these, so its cost depends on that day's transfers and not on all later ones. The
-`days` database has two kinds of key:
+A report on a past day starts from the closing balances, so its cost depends on that day's transfers and not on all
+later ones. The `days` database has two kinds of key:
 
 - offset (2 bytes), day (4), 0 (8): the day's first and last position, and the totals posted by its end.
 - offset (2), day (4), account (8): for the accounts up to this one that moved money that day, the number, balance and
@@ -14,6 +12,8 @@ descending order, so that the newest comes first. A checkpoint writes a day once
 
 All of this is derived from the log, and a node can run without it. A day may be missing if an older release wrote the
 ledger. That shows as a gap between the positions of consecutive days, and day_backfill.py fills it.
+
+Postings are calculated from the stored outcomes, independently of the kernel.
 """
 
 from __future__ import annotations
@@ -53,6 +53,12 @@ NAME = "days"
 ROWS_IN_VALUE = 681  # fills almost exactly four LMDB pages
 _DAYS_MAX = 0xFFFF_FFFF
 _KEY, _ENTRIES = struct.Struct(">hIQ"), struct.Struct("<QQ")
+
+POSTING_FIELDS = 3
+POSTING_DEBIT, POSTING_CREDIT, POSTING_AMOUNT = range(POSTING_FIELDS)
+_KINDS_MAX = 1 << 16
+_ENDS = int(TransferFlag.POST | TransferFlag.VOID)
+_TWO_PHASES = int(TransferFlag.PENDING | TransferFlag.POST | TransferFlag.VOID)
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,13 +170,6 @@ def row_of(txn: Any, database: Any, closing: Closing, account: int) -> tuple[int
         return (
             (int(rows[at, MOVE_BALANCE]), int(rows[at, MOVE_REFERENCE])) if rows[at, MOVE_ACCOUNT] == account else None
         )
-
-
-POSTING_FIELDS = 3
-POSTING_DEBIT, POSTING_CREDIT, POSTING_AMOUNT = range(POSTING_FIELDS)
-_KINDS_MAX = 1 << 16
-_ENDS = int(TransferFlag.POST | TransferFlag.VOID)
-_TWO_PHASES = int(TransferFlag.PENDING | TransferFlag.POST | TransferFlag.VOID)
 
 
 def postings_of(batch: AppliedBatch, first_seen: Callable[[int], FirstSeen]) -> Int64s:

@@ -1,11 +1,13 @@
 """Stores documents in LMDB, keyed by kind, key and descending version.
 
-Ranges of absent keys are cached, so that looking up a new key rarely needs a transaction.
-
 The newest version of each document therefore comes first. A kind's current documents are read in key order by seeking
 from one key to the next.
 
 An archived version keeps a digest in place of its body, by which the body is found in the entry that wrote it.
+
+Ranges of absent keys are cached, so that looking up a new key rarely needs a transaction. Every command is looked up
+before it is applied, and nearly all are new. Keys that increase with time, such as the request IDs of one write or the
+numbers of a business's callbacks, fall into the same gap between two stored keys.
 """
 
 from __future__ import annotations
@@ -22,13 +24,15 @@ from node.ledger.history import BrokenHistoryError, Document
 from node.storage.batch_codec import commands_span
 from node.storage.disk.checksums import verified_value
 
-# Caches ranges of keys that are absent from LMDB, so that looking up a new key rarely needs a transaction.
-#
-# Every command is looked up before it is applied, and nearly all are new. Keys that increase with time, such as the
-# request IDs of one write or the numbers of a business's callbacks, fall into the same gap between two stored keys.
-
 GAPS_MAX = 1_024
 _BEHIND_ALL = b"\xff" * 512  # greater than any LMDB key
+
+_VALUE = struct.Struct("<QqH")  # position, timestamp_ns, length of the author
+_VERSION_MAX = (1 << 64) - 1
+_VERSION_BYTES, _DIGEST_BYTES = 8, 16
+_ARCHIVED = 0x8000  # a flag in the author's length
+
+Writes = dict[tuple[str, str], list[bytes]]  # the bodies that one entry's commands write, by kind and key
 
 
 class Gaps:
@@ -57,14 +61,6 @@ class Gaps:
             self._gaps.clear()
         self._gaps[family] = prefix, following or _BEHIND_ALL
         return None
-
-
-_VALUE = struct.Struct("<QqH")  # position, timestamp_ns, length of the author
-_VERSION_MAX = (1 << 64) - 1
-_VERSION_BYTES, _DIGEST_BYTES = 8, 16
-_ARCHIVED = 0x8000  # a flag in the author's length
-
-Writes = dict[tuple[str, str], list[bytes]]  # the bodies that one entry's commands write, by kind and key
 
 
 class ArchivedDocument(Document, frozen=True, gc=False):
@@ -118,10 +114,8 @@ def _document(kind: str, name: str, key: bytes, stored: bytes) -> Document:
     value = bytes(verified_value("documents", key, stored))
     version = _VERSION_MAX - int.from_bytes(key[-_VERSION_BYTES:], "big")
     position, timestamp_ns, author_bytes = _VALUE.unpack_from(value)
-    body_at, form = (
-        _VALUE.size + (author_bytes & ~_ARCHIVED),
-        ArchivedDocument if author_bytes & _ARCHIVED else Document,
-    )
+    body_at = _VALUE.size + (author_bytes & ~_ARCHIVED)
+    form = ArchivedDocument if author_bytes & _ARCHIVED else Document
     if len(value) < body_at:
         raise BrokenHistoryError(f"document {kind} {name} {version} is truncated: it is stored in {len(value)} bytes")
     return form(kind, name, version, value[body_at:], value[_VALUE.size : body_at].decode(), position, timestamp_ns)

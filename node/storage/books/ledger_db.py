@@ -626,16 +626,13 @@ def adopt_copy(
 
     Raise ForeignDataError if its position, format or cluster is not the expected one.
     """
-    env = host.open_environment(path, map_bytes=map_bytes, max_dbs=1)
-    try:
-        db = {"meta": env.open_db(b"meta")}
+    with closing(host.open_environment(path, map_bytes=map_bytes, max_dbs=1)) as env:
+        meta = env.open_db(b"meta")
         with env.begin(write=True) as txn:
-            found = state_in(txn, db["meta"]).position
+            found = state_in(txn, meta).position
             if found != position:
                 raise ForeignDataError(f"the received database is at position {found}, not {position}")
             for key, wanted in ((b"format", FORMATS), (b"cluster", (cluster_id.encode(),))):
-                if txn.get(key, db=db["meta"]) not in [add_checksum(key, one) for one in wanted]:
+                if txn.get(key, db=meta) not in [add_checksum(key, one) for one in wanted]:
                     raise ForeignDataError(f"the received database's {key.decode()} is not {wanted[0].decode()!r}")
-            txn.put(b"node", add_checksum(b"node", node_id.encode()), db=db["meta"])
-    finally:
-        env.close()
+            txn.put(b"node", add_checksum(b"node", node_id.encode()), db=meta)

@@ -28,7 +28,7 @@ from node.ledger.history import (
     StoredCommand,
 )
 from node.ledger.layout import ID_HI
-from node.ledger.records import OFFSET_BITS, TRANSFER_WORDS, TransferFlag, answered_id, reference_of, split_id
+from node.ledger.records import OFFSET_BITS, TRANSFER_WORDS, TransferFlag, answered_id, split_id
 from node.ledger.state import LedgerState
 from node.ledger.statuses import PaymentStatus
 from node.payments import receipts
@@ -291,7 +291,7 @@ class LedgerReader:
                 words[0, 0], words[0, ID_HI] = low, high
                 self.find_ids(words.view(np.int64), out)
                 reference = out.item()
-        return self._stored(reference) if reference else None
+        return self.transfer_at(reference) if reference else None
 
     def reserved_for(self, references: Int64s) -> Int64s:
         """Return each reservation's purpose and accounts (see reservations.py). Each batch is opened once."""
@@ -299,12 +299,7 @@ class LedgerReader:
         positions = references >> OFFSET_BITS
         for position in np.unique(positions).tolist():
             mine = positions == position
-            offsets = references[mine] & _OFFSET_MASK
-
-            def take(opened: OpenBatch, _: int, at: Int64s = offsets) -> Int64s:
-                return reserved_for_in(opened, at)
-
-            found[mine] = self._copied(reference_of(position, 0), take)
+            found[mine] = self.from_entry(position, partial(reserved_for_in, offsets=references[mine] & _OFFSET_MASK))
         for at in np.flatnonzero(found[:, 0] == COURT).tolist():
             if self.rules_at(positions.item(at)) < ruleset.ATOMIC_GROUPS:  # Any client could then use the code.
                 found[at, 0] = NOBODY
@@ -361,9 +356,6 @@ class LedgerReader:
         return self._copied(reference, held_chain_in)
 
     def transfer_at(self, reference: int) -> StoredTransfer:
-        return self._stored(reference)
-
-    def _stored(self, reference: int) -> StoredTransfer:
         return self.filled(self._copied(reference, stored_transfer))
 
     def filled(self, stored: StoredTransfer) -> StoredTransfer:
@@ -396,7 +388,7 @@ class LedgerReader:
         With 0, yield none.
         """
         while reference:
-            stored = self._stored(reference)
+            stored = self.transfer_at(reference)
             yield stored
             reference = self._previous(stored, account_number)
 
@@ -405,7 +397,7 @@ class LedgerReader:
         while reference and count > 0:
             steps = self._copied(reference, partial(steps_in, account_number, count))
             yield from (step for step in steps if step.payee)
-            reference = steps[-1].previous if steps else self._previous(self._stored(reference), account_number)
+            reference = steps[-1].previous if steps else self._previous(self.transfer_at(reference), account_number)
             count -= len(steps) or 1
 
     def payments_made(
@@ -442,7 +434,7 @@ class LedgerReader:
         position, offset = reference >> OFFSET_BITS, reference & _OFFSET_MASK
         batch = self._batch(position) if 0 < position <= self._applied_position else None
         if batch is not None and offset < len(batch.outcomes) and is_applied(batch.outcomes[offset]):
-            stored = self._stored(reference)
+            stored = self.transfer_at(reference)
             if account_number in (int(stored.record["debit_account"]), int(stored.record["credit_account"])):
                 return stored
         raise UnknownReferenceError(f"{reference:#x} is not an applied transfer of account {account_number}")
@@ -491,24 +483,22 @@ class LedgerReader:
             opened = self._open_or_none(position) if 0 <= offset < BATCH_PAYMENTS_MAX else None
             if opened is not None and offset < len(opened.entry.payments):
                 yield stored_payment(opened, offset)
-        yield from self._payments_within(place.span_ns, place.first_position_from, POSITIONS, place.offset)
+        yield from self._unkeyed_payments_at(place)
 
-    def _payments_within(
-        self, span_ns: tuple[int, int], first_from: Callable[[int], int], step: int, offset: int
-    ) -> Iterator[StoredPayment]:
-        """Yield the payment at `offset` of every `step`th entry in a time span, starting at `first_from(position)`."""
-        last = self._applied_position
-        position = first_from(max(self.position_at(span_ns[0]), 1))
+    def _unkeyed_payments_at(self, place: ParsedReceipt) -> Iterator[StoredPayment]:
+        """Yield the payment at the receipt's offset in every entry of its time span whose position fits its code."""
+        last, span_ns, offset = self._applied_position, place.span_ns, place.offset
+        position = place.first_position_from(max(self.position_at(span_ns[0]), 1))
         while position <= last:
             if (stored := self.stored_from(position)) != position:
-                position = first_from(stored)
+                position = place.first_position_from(stored)
                 continue
             opened = self._open_or_none(position)
             if opened is not None and opened.batch.timestamp_ns >= span_ns[1]:
                 return
             if opened is not None and offset < len(opened.entry.payments):
                 yield stored_payment(opened, offset)
-            position += step
+            position += POSITIONS
 
     def position_at(self, timestamp_ns: int) -> int:
         """Return the first applied position at or after this time, or else the next position to be applied."""

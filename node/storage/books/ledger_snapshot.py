@@ -98,8 +98,7 @@ class Snapshot:
 
     def rows_position(self) -> int:
         """Return the position up to which all stored rows are current. Some chunks are more recent."""
-        value = self._txn.get(ROWS_POSITION, db=self._db["meta"])
-        return int.from_bytes(verified_value("meta", ROWS_POSITION, value), "little") if value is not None else 0
+        return int.from_bytes(self.get("meta", ROWS_POSITION) or b"", "little")
 
     def state_digest(self) -> bytes | None:
         """Return the state hash of the last checkpoint, or None if an older release wrote that checkpoint."""

@@ -39,13 +39,12 @@ from node.storage.books.replies import StoredPayment, StoredTransfer, replies_of
 from node.storage.books.row_chunks import HELD_PERCENT, HELD_ROWS_MIN, REDO_BYTES, ROWS_WRITTEN_MIN, RowBound, RowSweep
 from node.storage.disk.host import SYSTEM_HOST, Background, Host
 
-# Schedules checkpoints under load.
-#
-# A checkpoint uses a node's interpreter and disk, which delays payments. Under load, each node therefore writes small
-# checkpoints often, and the nodes take turns, so that the other nodes still form a responsive majority.
+__all__ = ["EntryResult", "LedgerStore", "StoreConfig", "StoredPayment", "StoredTransfer", "UnknownReferenceError"]
 
 BUSY_TIMES = 5  # the number of checkpoints in one interval under load
 BUSY_BYTES = 1 << 20  # the least unwritten data that counts as load: about 1,400 payments
+
+_NOTED_AT_ONCE = 1 << 16  # accounts read in one step
 
 
 def turn_of(node_id: str, peer_ids: Iterable[str]) -> float:
@@ -55,6 +54,12 @@ def turn_of(node_id: str, peer_ids: Iterable[str]) -> float:
 
 
 class CheckpointSlots:
+    """Schedules checkpoints under load.
+
+    A checkpoint uses a node's interpreter and disk, which delays payments. Under load, each node therefore writes small
+    checkpoints often, and the nodes take turns, so that the other nodes still form a responsive majority.
+    """
+
     def __init__(self, interval_s: float, turn: float) -> None:
         self._apart_ns, self._turn = interval_s * 1e9 / BUSY_TIMES, turn
         self._last = 0.0
@@ -68,9 +73,6 @@ class CheckpointSlots:
         return self._last != last and bytes_held >= BUSY_BYTES
 
 
-_NOTED_AT_ONCE = 1 << 16  # accounts read in one step
-
-
 @dataclass(frozen=True, slots=True)
 class StoreConfig:
     cluster_id: str
@@ -78,7 +80,7 @@ class StoreConfig:
     map_bytes: int = 64 << 30
     reserve_bytes: int = 0  # free space that a long reader must leave; see long_readers.py
     checkpoint_interval_s: float = 5.0
-    checkpoint_turn: float = 0.0  # see ledger_store.py
+    checkpoint_turn: float = 0.0  # see `turn_of`
     checkpoint_transfers_max: int = 400_000  # the most in memory; a checkpoint is due at half of this
     checkpoint_bytes_max: int = 256 << 20  # the same in bytes of entries and outcomes, which includes commands
     rows_written_min: int = ROWS_WRITTEN_MIN
@@ -159,7 +161,7 @@ class LedgerStore(LedgerReader):
         self._kind_versions: dict[str, int] = {}
         self._handles_version = 0
         self._last_checkpoint_at = self._host.monotonic()
-        self._busy_moments = CheckpointSlots(config.checkpoint_interval_s, config.checkpoint_turn)
+        self._checkpoint_slots = CheckpointSlots(config.checkpoint_interval_s, config.checkpoint_turn)
         self._history = _StoredHistory(self)
         self.on_erasures: Callable[[Sequence[Erasure]], None] = lambda erasures: None  # called on the engine's thread
         self.personal = personal_data.PersonalData(self, config.master_keys)
@@ -272,7 +274,7 @@ class LedgerStore(LedgerReader):
                 self._close_days(timestamp_ns)
         documents_set, handles_dropped = self._active.documents_set, self._active.handles_dropped
         profiles_set, erased = self._active.profiles_set, len(self._active.erasures)
-        leaves_out = position != self._applied_position + 1
+        skips_positions = position != self._applied_position + 1
         with self._applying:
             batch = self._state.apply(position, data, self._history, self._active)
             self._active.add(batch)
@@ -290,7 +292,7 @@ class LedgerStore(LedgerReader):
                 self._handles_version += self._active.handles_dropped - handles_dropped
         if len(self._active.erasures) > erased:
             self.on_erasures(self._active.erasures[erased:])
-        if leaves_out:
+        if skips_positions:
             self._note_generations()
         self._transfers_total += len(batch.outcomes)
         return EntryResult(
@@ -359,7 +361,7 @@ class LedgerStore(LedgerReader):
         self._drop_stored_rows()
         self._ledgers()  # so that little is left for the end of the day
         due = self._host.monotonic() - self._last_checkpoint_at >= self._config.checkpoint_interval_s
-        is_busy = self._busy_moments.has_come(now_ns, self._active.bytes_held) or self._share_full() >= 0.5
+        is_busy = self._checkpoint_slots.has_come(now_ns, self._active.bytes_held) or self._share_full() >= 0.5
         if due or is_busy or self._bound.is_due(self.accounts_total, self.rows_held):
             self.checkpoint(wait=False, is_early=not due)
 
@@ -438,6 +440,3 @@ class LedgerStore(LedgerReader):
             self.checkpoint(wait=True)
         finally:
             self._db.close()
-
-
-__all__ = ["EntryResult", "LedgerStore", "StoreConfig", "StoredPayment", "StoredTransfer", "UnknownReferenceError"]

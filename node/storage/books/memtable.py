@@ -1,6 +1,7 @@
 """Holds what has been applied since the last checkpoint, and encodes its facts for the disk.
 
-Facts are the ledger data that is neither a batch nor an account row.
+Facts are the ledger data that is neither a batch nor an account row: handles, profiles, command outcomes, documents and
+ended pending transfers. Each is a key and a value in one of the databases that ledger_db.py lists.
 
 At most two memtables exist: the active one, and the one that a checkpoint is writing.
 """
@@ -35,6 +36,10 @@ from node.storage.books import documents
 
 COMMAND_BYTES = 1_500  # the memory that a new account's name, handles and request use
 _KEYED = np.dtype({"names": ["key"], "formats": ["V16"], "itemsize": PAYMENT.itemsize})  # a record starts with its ID
+
+_REQUEST = struct.Struct("<16sHxxxxxxQQq")
+_NUMBER = struct.Struct(">Q")
+_RESERVATION = struct.Struct("<QQqq")  # the fields of history.Reservation
 
 
 @dataclass(slots=True)
@@ -123,16 +128,6 @@ def id_key(number: int) -> bytes:
 def id_words(keys: Iterable[bytes]) -> Int64s:
     """Convert ID keys to an (n, 2) array of low and high words, as the ID index uses them."""
     return np.frombuffer(bytearray(b"".join(keys)), np.int64).reshape(-1, 2)
-
-
-# Encodes the ledger data that is neither a batch nor an account row.
-#
-# That is handles, profiles, command outcomes, documents and ended pending transfers. Each is a key and a value in one
-# of the databases that ledger_db.py lists.
-
-_REQUEST = struct.Struct("<16sHxxxxxxQQq")
-_NUMBER = struct.Struct(">Q")
-_RESERVATION = struct.Struct("<QQqq")  # the fields of history.Reservation
 
 
 def number_key(number: int) -> bytes:

@@ -104,11 +104,6 @@ def _record(section: Any, payment_id: bytes, first_transfer: int) -> tuple[int, 
     return None
 
 
-# Scans an account's history for its outgoing payments, several times faster than reading each transfer.
-#
-# A batch is opened once for all of its legs, and only a few words of each leg are read.
-
-
 class Step(NamedTuple):
     """One transfer of an account's history."""
 
@@ -121,7 +116,8 @@ class Step(NamedTuple):
 def steps_in(account: int, count_max: int, opened: OpenBatch, offset: int) -> list[Step]:
     """Return the account's transfers from `offset` backwards within one batch.
 
-    The scan stops at a transfer that does not name its accounts, as a post or void may not.
+    A batch is opened once for all of its legs, and only a few words of each leg are read. The scan stops at a transfer
+    that does not name its accounts, as a post or void may not.
     """
     transfers, outcomes, position = opened.entry.transfers, opened.batch.outcomes, opened.batch.position
     debits, credits_, codes = transfers["debit_account"], transfers["credit_account"], transfers["code"]

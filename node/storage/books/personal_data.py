@@ -1,12 +1,19 @@
 """Stores the customer keys, and decrypts customers' personal data for the readers of the ledger store.
 
-The keys stay outside the hash chain, so that they can be destroyed.
-
 HKDF derives two keys from the master key and the ledger's salt. One wraps the customer keys (AES key wrap, RFC 3394),
 and the other makes key IDs and look-up hashes (HMAC-SHA256). A text is encrypted under its customer's key with
 AES-GCM-SIV (RFC 8452) and a fixed nonce. That is deterministic, so a retried command has the same bytes in the log.
 
 A rotation changes only the wrapping key, because the hashes are part of the history.
+
+The keys stay outside the hash chain, so that they can be destroyed. A new key travels through Raft in an envelope
+around the log entry that first uses it. Each node removes the envelope before it applies, hashes and stores the entry,
+and puts the key into the database `customer_keys`:
+
+- key ID (16) -> the key, wrapped by the master key (40). The value is empty once the key is destroyed.
+- `ERASED` and a key ID -> the erased account's number and creation time, so that erasures can be listed.
+
+From rules version 5, a second envelope around the first can carry existing keys that a new master key has wrapped.
 """
 
 from __future__ import annotations
@@ -41,6 +48,15 @@ KEY_BYTES = 32
 NAMES_CACHED_MAX = 65_536
 _NONCE = bytes(12)
 _PREFIX = encrypted_text.PREFIX.encode()
+
+KEYS_DATABASE = "customer_keys"
+ERASED = b"erased/"
+_NEW, _REWRAPPED = b"KBK1", b"KBR1"  # the envelopes' magic
+_ENVELOPE_HEADER = struct.Struct("<4sI")  # the magic and the number of keys
+_KEY = struct.Struct(f"{KEY_ID_BYTES}s40s")
+_ACCOUNT = struct.Struct("<Qq")
+ENVELOPE_BYTES_PER_KEY = _ENVELOPE_HEADER.size + _KEY.size  # an upper bound
+_Keys = Iterable[tuple[bytes, bytes]]  # key IDs with their wrapped keys
 
 
 class MasterKeyInUse(msgspec.Struct, frozen=True):
@@ -278,26 +294,6 @@ class PersonalData:
         if stored.kind not in CONVERTERS:
             return stored
         return replace(stored, body=self.body(stored.kind, stored.key, stored.body, stored.position))
-
-
-# Carries and stores the customer keys, which must stay outside the hash chain so that they can be destroyed.
-#
-# A new key travels through Raft in an envelope around the log entry that first uses it. Each node removes the envelope
-# before it applies, hashes and stores the entry, and puts the key into the database `customer_keys`:
-#
-# - key ID (16) -> the key, wrapped by the master key (40). The value is empty once the key is destroyed.
-# - `ERASED` and a key ID -> the erased account's number and creation time, so that erasures can be listed.
-#
-# From rules version 5, a second envelope around the first can carry existing keys that a new master key has wrapped.
-
-KEYS_DATABASE = "customer_keys"
-ERASED = b"erased/"
-_NEW, _REWRAPPED = b"KBK1", b"KBR1"  # the envelopes' magic
-_ENVELOPE_HEADER = struct.Struct("<4sI")  # the magic and the number of keys
-_KEY = struct.Struct(f"{KEY_ID_BYTES}s40s")
-_ACCOUNT = struct.Struct("<Qq")
-ENVELOPE_BYTES_PER_KEY = _ENVELOPE_HEADER.size + _KEY.size  # an upper bound
-_Keys = Iterable[tuple[bytes, bytes]]  # key IDs with their wrapped keys
 
 
 def with_keys(entry: bytes, new_keys: Mapping[bytes, bytes], rewrapped_keys: Mapping[bytes, bytes]) -> bytes:

@@ -1,14 +1,12 @@
 """Stores account rows in chunks of consecutive rows, and limits how many rows a node keeps in its own memory.
 
-Each chunk carries the log position at which it was written.
-
-The `rows` database maps a chunk number (8 bytes, big-endian) to a position (8) and the rows. 170 rows almost fill 64
-KiB of LMDB pages.
+Each chunk carries the log position at which it was written. The `rows` database maps a chunk number (8 bytes,
+big-endian) to a position (8) and the rows. 170 rows almost fill 64 KiB of LMDB pages.
 
 With millions of accounts, almost no row changes twice between checkpoints, and writing every changed row would cost
 five times as much as the rest of a transfer. Each checkpoint therefore writes only some chunks, in rotation, and the
 next start replays the history onto the others (see node/ledger/redo.py). The replay is bounded: every chunk is written
-within `redo_bytes` of entries and outcomes, and sooner if the changed rows use too much memory (see row_chunks.py).
+within `redo_bytes` of entries and outcomes, and sooner if the changed rows use too much memory (see `RowBound`).
 """
 
 from __future__ import annotations
@@ -24,24 +22,30 @@ from node.ledger.history import BrokenHistoryError, Int64s
 from node.ledger.row_kernels import ROW_BYTES
 from node.ledger.rows import Int32s, Rows
 
-# Limits how many account rows a node keeps in its own memory.
-#
-# Those rows are the ones with unstored changes. The limit is enforced by storing more of them and, as a last resort, by
-# making entries wait for a checkpoint.
-#
-# The limit is a share of all accounts, because a chunk is always written whole. At one fifth, about every third row
-# that is written has changed, whatever the ledger's size. A smaller share saves memory and shortens start-up, but costs
-# more writes.
-
 HELD_PERCENT, ALL_PERCENT = 20, 100
 HELD_ROWS_MIN = 1_000_000  # a ledger up to this size never writes rows just to save memory
 STEP_ROWS_MAX = 32_768  # this many rows above the target make a checkpoint due
 ROOM_STEPS = 8  # headroom below the limit, for rows that change during checkpoints
 EARLY_ROWS_MAX = 2 * STEP_ROWS_MAX  # the most extra rows in one checkpoint, because an entry may wait for it
 
+CHUNK_ROWS = 170
+REDO_BYTES = 1_920_000_000  # ten million transfers with their outcomes, which take a few seconds to replay
+ROWS_WRITTEN_MIN = 16_384  # written in each interval, however little log there is
+_POSITION_BYTES = 8
+
 
 @dataclass(frozen=True, slots=True)
 class RowBound:
+    """Limits how many account rows a node keeps in its own memory.
+
+    Those rows are the ones with unstored changes. The limit is enforced by storing more of them and, as a last resort,
+    by making entries wait for a checkpoint.
+
+    The limit is a share of all accounts, because a chunk is always written whole. At one fifth, about every third row
+    that is written has changed, whatever the ledger's size. A smaller share saves memory and shortens start-up, but
+    costs more writes.
+    """
+
     percent: int = HELD_PERCENT
     rows_min: int = HELD_ROWS_MIN
 
@@ -72,12 +76,6 @@ class RowBound:
         for each checkpoint until it is back under the limit.
         """
         return held > self.most(accounts) and held - held_at_checkpoint >= self._step(accounts)
-
-
-CHUNK_ROWS = 170
-REDO_BYTES = 1_920_000_000  # ten million transfers with their outcomes, which take a few seconds to replay
-ROWS_WRITTEN_MIN = 16_384  # written in each interval, however little log there is
-_POSITION_BYTES = 8
 
 
 @dataclass(frozen=True, slots=True)

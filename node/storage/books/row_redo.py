@@ -32,7 +32,7 @@ class _SnapshotResults:
         return self._snapshot.remembered(request_id)
 
 
-def tiers_at(snapshot: Snapshot, position: int) -> Tiers:
+def _tiers_at(snapshot: Snapshot, position: int) -> Tiers:
     """Return the tiers and rules in force after this position. Raise UnknownRulesError if the rules are too new."""
     in_force = Tiers()
     for kind, key in ((ruleset.KIND, ruleset.KEY), (tiers.KIND, tiers.KEY)):
@@ -44,7 +44,7 @@ def tiers_at(snapshot: Snapshot, position: int) -> Tiers:
 def load_state(snapshot: Snapshot, row_store: ChunkRowStore) -> LedgerState:
     """Return the state of the last checkpoint. Raise BrokenHistoryError if it does not match the stored digest."""
     durable, state = snapshot.state(), LedgerState(apply_verdicts, row_store)
-    state.tiers = tiers_at(snapshot, durable.position)
+    state.tiers = _tiers_at(snapshot, durable.position)
     load_rows(snapshot, row_store, state.rows)
     state.position, state.timestamp_ns = durable.position, durable.timestamp_ns
     state.chain_hash, state.commands_hash = durable.chain_hash, durable.commands_hash
@@ -69,7 +69,7 @@ def load_rows(snapshot: Snapshot, row_store: ChunkRowStore, rows: Rows) -> None:
     if rows.accounts_total != state.accounts_total:
         raise BrokenHistoryError(f"{rows.accounts_total} account rows are stored instead of {state.accounts_total}")
     if first <= state.position:
-        known, in_force = np.array(positions, dtype=np.int64), tiers_at(snapshot, first - 1)
+        known, in_force = np.array(positions, dtype=np.int64), _tiers_at(snapshot, first - 1)
         redo = Redo(rows, known, row_store.chunk_rows, in_force, _SnapshotResults(snapshot), apply_verdicts)
         for _, value in snapshot.batches(first):
             redo.take(decode_batch(value))

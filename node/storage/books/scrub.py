@@ -30,6 +30,9 @@ IDS = ("ids", "payment_ids")  # id_runs.py checksums these itself
 STEP_BYTES = 1 << 20
 _ENTRY_BYTES = 1_024  # each entry's overhead costs about as much time as one more KiB
 
+Formats = tuple[tuple[bytes, ...], ...]  # the database names of each ledger format, newest format first
+CHECK_BYTES_PER_S = 256 << 20  # throttled for payments' sake; each entry counts one extra KiB
+
 
 class Database(Protocol):
     """A database that can be scrubbed (see `LedgerDb.read`)."""
@@ -125,10 +128,6 @@ class Scrubber:
         if chain_hash(before[1], batch) != batch.chain_hash:
             raise DamagedDataError(f"batch {batch.position} does not continue the hash chain")
         self._chain = (batch.position, batch.chain_hash)
-
-
-Formats = tuple[tuple[bytes, ...], ...]  # the database names of each ledger format, newest format first
-CHECK_BYTES_PER_S = 256 << 20  # throttled for payments' sake; each entry counts one extra KiB
 
 
 class Copy:

@@ -1,10 +1,12 @@
 """Verifies the ledger by replaying its whole stored history through the kernel.
 
-The replay builds a second account table beside the node's own, and can spill that table to a temporary file.
-
 The replayed outcomes, hash chain and account rows are compared with the stored ones. The outcomes are also added up
 independently of the kernel. Memory use depends on the number of accounts, not on the length of the history (see
-replayed_history.py and verify.py).
+replayed_history.py).
+
+The replay builds a second account table beside the node's own, and can spill that table to a temporary file. The file
+is on the ledger's disk. It is used only if the ledger has more accounts than the row limit and the host has no memory
+to spare. It is slow: if transfers touch all accounts, the whole file is rewritten each time the pool fills.
 """
 
 from __future__ import annotations
@@ -38,15 +40,13 @@ from node.storage.books.row_store import ChunkRowStore, MappedRowStore
 from node.storage.books.row_sums import SUM_CREDITS, SUM_DEBITS, SUM_LEDGER, RowScan
 from node.storage.disk.host import free_bytes
 
-# Spills the second account table, which `verify` builds beside the node's own, to a temporary file.
-#
-# The file is on the ledger's disk. It is used only if the ledger has more accounts than the row limit and the host has
-# no memory to spare. It is slow: if transfers touch all accounts, the whole file is rewritten each time the pool fills.
-
 FREE_TIMES = 2  # this many times the file's size must be free, because the node needs space too
 SPARE_TIMES = 3  # this many times the table's size must be spare to stay in memory; three nodes may share a host
 _PIECE_ROWS = 1 << 14
 _log = logging.getLogger("kibubu.verify")
+
+PROBLEMS_MAX = 20
+ROWS_AT_ONCE = 4_096  # the node's other threads wait while this many rows are copied
 
 
 class _ScratchRowStore(MappedRowStore):
@@ -107,10 +107,6 @@ def _row_store_in(folder: Path, accounts: int) -> _ScratchRowStore | None:
         reason,
     )
     return None
-
-
-PROBLEMS_MAX = 20
-ROWS_AT_ONCE = 4_096  # the node's other threads wait while this many rows are copied
 
 
 @dataclass(slots=True)

@@ -1,11 +1,10 @@
 """Works on the pages of the ledger's database: presents a consistent image, and clears a copy's unused bytes.
 
-The image can be read like a file, without making a copy on disk.
-
-An open read transaction prevents LMDB from overwriting any page that it can see, so those pages are read directly from
-the database's file. The parts that can change are substituted: both meta pages describe the image's transaction, and
-pages that were free at that point read as zeros. Every offset therefore returns the same bytes until the image is
-closed. The cost is that pages freed meanwhile are not reused, so the file grows.
+The image can be read like a file, without making a copy on disk. An open read transaction prevents LMDB from
+overwriting any page that it can see, so those pages are read directly from the database's file. The parts that can
+change are substituted: both meta pages describe the image's transaction, and pages that were free at that point read as
+zeros. Every offset therefore returns the same bytes until the image is closed. The cost is that pages freed meanwhile
+are not reused, so the file grows.
 
 The page layout is LMDB's own (MDB_page, MDB_meta, MDB_db and MDB_node in mdb.c of version 0.9).
 """
@@ -15,7 +14,7 @@ from __future__ import annotations
 import os
 import struct
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -26,14 +25,17 @@ from node.storage.disk.files import SystemFile
 
 Int64s = npt.NDArray[np.int64]
 READ_AHEAD_BYTES = 4 << 20
+PAGES_AT_ONCE = 1_024
 
-_PAGE = struct.Struct("<QHHHH")  # number, padding, flags, end of the index, start of the nodes
+# number, flags, and either the end of the index and the start of the nodes, or the halves of an overflow's page count
+_PAGE = struct.Struct("<Q2xHHH")
 _META = struct.Struct("<IIQQ48s48sQQ")  # magic, version, address, map size, free tree, main tree, last page, txn ID
 _TREE = struct.Struct("<IHHQQQQQ")  # page size, flags, depth, branches, leaves, overflows, entries, root
 _NODE = struct.Struct("<HHHH")  # a branch's child page, or a leaf's size and flags; then the key size
+_LEAF_NODE = struct.Struct("<IHH")  # the value's size, flags and the key's size
 _NUMBER = struct.Struct("<Q")
 _MAGIC, _VERSION = 0xBEEFC0DE, 1
-_BRANCH, _LEAF = 0x01, 0x02
+_BRANCH, _LEAF, _OVERFLOW = 0x01, 0x02, 0x04
 _HAS_OWN_PAGES = 0x01  # the value is in overflow pages
 _NO_ROOT = (1 << 64) - 1
 _META_PAGES = 2
@@ -122,7 +124,7 @@ class DatabaseImage:
         if number == _NO_ROOT:
             return
         page = self._page(number)
-        own_number, _, flags, index_end, _ = _PAGE.unpack_from(page)
+        own_number, flags, index_end, _ = _PAGE.unpack_from(page)
         if own_number != number or not flags & (_BRANCH | _LEAF):
             raise UnknownPagesError(f"page {number} has the page number {own_number} and flags {flags:x} in its header")
         for (at,) in struct.iter_unpack("<H", page[_PAGE.size : index_end]):
@@ -143,16 +145,13 @@ def write_newest_again(data: Path) -> None:
     state than the disk has. The node would then reuse pages of the older state, and find that older state after a power
     cut.
     """
-    file = SystemFile(os.open(data, os.O_RDWR | os.O_CLOEXEC))
-    try:
+    with closing(SystemFile(os.open(data, os.O_RDWR | os.O_CLOEXEC))) as file:
         head = file.read(_PAGE.size + _META.size, 0)
         if len(head) == _PAGE.size + _META.size and _META.unpack_from(head, _PAGE.size)[0] == _MAGIC:
             page_bytes = _TREE.unpack(_META.unpack_from(head, _PAGE.size)[4])[0]
             for offset in (0, page_bytes):
                 file.write([file.read(len(head), offset)], offset)
             file.sync()
-    finally:
-        file.close()
 
 
 def _as_newest(meta: _Meta, number: int) -> bytes:
@@ -179,23 +178,13 @@ def _lay(part: bytes, at: int, data: bytearray) -> None:
         data[begin:end] = part[begin - at : end - at]
 
 
-# Clears the unused bytes in the pages of a compacted LMDB copy.
-#
-# LMDB reuses page buffers without clearing them. The middle of a tree's page, and the end of a page that holds one
-# large value, can therefore keep old data, such as a customer key that has since been destroyed or rewrapped. The
-# layouts are those of LMDB 0.9 on a 64-bit machine. The caller must verify the copy afterwards.
-
-PAGES_AT_ONCE = 1_024
-_GAP_HEADER = struct.Struct(
-    "<Q2xHHH"
-)  # page number, flags, and the gap's bounds or the halves of an overflow's page count
-_LEAF_NODE = struct.Struct("<IHH")  # the value's size, flags and the key's size
-_OVERFLOW = 0x04
-_IS_IN_OVERFLOW = 1
-
-
 def clear_slack(path: Path, page_bytes: int) -> None:
-    """Overwrite the unused bytes with zeros. A page that looks damaged is left for the verification to report."""
+    """Overwrite the unused bytes with zeros. A page that looks damaged is left for the verification to report.
+
+    LMDB reuses page buffers without clearing them. The middle of a tree's page, and the end of a page that holds one
+    large value, can therefore keep old data, such as a customer key that has since been destroyed or rewrapped. The
+    layouts are those of LMDB 0.9 on a 64-bit machine. The caller must verify the copy afterwards.
+    """
     number, lone_pages = _META_PAGES, set[int]()  # A copy has a leaf's overflow pages before the leaf.
     with path.open("r+b") as file:
         while True:
@@ -204,13 +193,11 @@ def clear_slack(path: Path, page_bytes: int) -> None:
             if len(chunk) < page_bytes:
                 return
             while (at := number * page_bytes - start) + page_bytes <= len(chunk):
-                stated, flags, lower, upper = _GAP_HEADER.unpack_from(chunk, at)
+                stated, flags, lower, upper = _PAGE.unpack_from(chunk, at)
                 count = max(lower | upper << 16, 1) if (stated, flags) == (number, _OVERFLOW) else 1
                 if (stated, flags, count) == (number, _OVERFLOW, 1):  # LMDB clears the end of a longer run itself.
                     lone_pages.add(number)
-                elif (
-                    stated == number and flags in (_BRANCH, _LEAF) and _GAP_HEADER.size <= lower <= upper <= page_bytes
-                ):
+                elif stated == number and flags in (_BRANCH, _LEAF) and _PAGE.size <= lower <= upper <= page_bytes:
                     chunk[at + lower : at + upper] = bytes(upper - lower)
                     if lone_pages and flags == _LEAF:
                         ends += (one for one in _overflows(chunk[at : at + page_bytes], lower) if one[0] in lone_pages)
@@ -227,8 +214,8 @@ def clear_slack(path: Path, page_bytes: int) -> None:
 
 def _overflows(leaf: memoryview, lower: int) -> Iterator[tuple[int, int]]:
     """Yield the first page and the used bytes of each value that is stored outside this leaf."""
-    for at in leaf[_GAP_HEADER.size : lower & ~1].cast("H"):
+    for at in leaf[_PAGE.size : lower & ~1].cast("H"):
         if at + _LEAF_NODE.size <= len(leaf):
             size, flags, key_bytes = _LEAF_NODE.unpack_from(leaf, at)
-            if flags == _IS_IN_OVERFLOW:
-                yield int.from_bytes(leaf[at + _LEAF_NODE.size + key_bytes :][:8], "little"), _GAP_HEADER.size + size
+            if flags == _HAS_OWN_PAGES:
+                yield int.from_bytes(leaf[at + _LEAF_NODE.size + key_bytes :][:8], "little"), _PAGE.size + size

@@ -8,8 +8,15 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Protocol
+
+_ZEROS = bytes(2 << 20)
+_PARTS_MAX = 1_024  # the most buffers that the kernel accepts in one call
+_MODE = 0o600
+
+Bytes = bytes | bytearray | memoryview
 
 
 def write_durably(path: Path, content: bytes) -> None:
@@ -38,13 +45,6 @@ def sync_path(path: Path) -> None:
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
-
-
-_ZEROS = bytes(2 << 20)
-_PARTS_MAX = 1_024  # the most buffers that the kernel accepts in one call
-_MODE = 0o600
-
-Bytes = bytes | bytearray | memoryview
 
 
 class File(Protocol):
@@ -84,22 +84,16 @@ class Folder(Protocol):
 def replace_file(folder: Folder, name: str, content: bytes) -> None:
     """Replace a file's content atomically and durably."""
     temporary = f"{name}.new"
-    file = folder.create(temporary, len(content))
-    try:
+    with closing(folder.create(temporary, len(content))) as file:
         file.write([content], 0)
         file.sync()
-    finally:
-        file.close()
     folder.rename(temporary, name)
     folder.sync()
 
 
 def content_of(folder: Folder, name: str) -> bytes:
-    file = folder.open(name)
-    try:
+    with closing(folder.open(name)) as file:
         return file.read(file.size, 0)
-    finally:
-        file.close()
 
 
 class SystemFile:

@@ -92,7 +92,7 @@ def free_bytes(path: Path) -> int:
     return disk.f_bavail * disk.f_frsize
 
 
-def start_thread(work: Callable[[], None], name: str) -> Background:
+def _start_thread(work: Callable[[], None], name: str) -> Background:
     thread = threading.Thread(target=work, name=name, daemon=True)
     thread.start()
     return thread
@@ -104,7 +104,7 @@ class Host:
     open_environment: Callable[..., Any] = open_environment
     open_folder: Callable[[Path], Folder] = SystemFolder
     random_bytes: Callable[[int], bytes] = os.urandom
-    start: Callable[[Callable[[], None], str], Background] = start_thread
+    start: Callable[[Callable[[], None], str], Background] = _start_thread
     monotonic: Callable[[], float] = time.monotonic
     free_bytes: Callable[[Path], int] = free_bytes
 

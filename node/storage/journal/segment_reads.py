@@ -22,6 +22,8 @@ from node.storage.journal.groups import (
     measure,
 )
 
+_CHUNK_BYTES = 1 << 20
+
 
 class Wanted(NamedTuple):
     first: int
@@ -81,9 +83,6 @@ def _extent(group: Group, wanted: Wanted) -> tuple[int, int, int]:
         size += sizes[end]
         end += 1
     return sum(sizes[:begin]), size, end - begin
-
-
-_CHUNK_BYTES = 1 << 20
 
 
 class _Reader:

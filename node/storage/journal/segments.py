@@ -1,8 +1,7 @@
 """Stores the journal's groups in segment files of a fixed size, and prepares the next files in the background.
 
-Each segment is named after the number of its first group. A spare file is a recycled segment or a zeroed new file.
-
-A group is written and synced in one piece. A new file is started only after all earlier groups are synced.
+Each segment is named after the number of its first group. A group is written and synced in one piece. A new file is
+started only after all earlier groups are synced.
 
 Opening scans all groups. An invalid group is treated as a torn, unacknowledged write that ends the journal only if
 nothing shows that it was synced: no valid group after it, no later segment, and no sync record (see identity.py).
@@ -10,13 +9,16 @@ Otherwise it is damage.
 
 A segment that does not continue the previous one restarts the journal. Either the earlier segments had been released
 and a crash brought them back, or entries are really missing, which the log then detects.
+
+A spare file is a recycled segment or a zeroed new file. Overwriting a file whose blocks are allocated takes only one
+sync, because its size and block map do not change.
 """
 
 from __future__ import annotations
 
-import contextlib
 import itertools
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
 from typing import NamedTuple
 
 from node.storage.disk.files import File, Folder
@@ -34,14 +36,13 @@ from node.storage.journal.groups import (
 from node.storage.journal.identity import SyncedNote, check_identity
 from node.storage.journal.segment_reads import Wanted, has_group_behind, read_entries, walk
 
-# Prepares the files for the journal's next segments in the background, by recycling old segments or zeroing new files.
-#
-# Overwriting a file whose blocks are allocated takes only one sync, because its size and block map do not change.
-
 SPARES_MAX = 2
 SPARE_PREFIX = "spare-"
 _MAKING = "making-"
 _ROOM_UNKNOWN = 1 << 62
+
+SEGMENT_BYTES = 32 << 20
+_SUFFIX = ".log"
 
 
 class Spares:
@@ -93,12 +94,9 @@ class Spares:
         self._names.append(spare)
 
     def _is_wanted(self, name: str) -> bool:
-        file = self._folder.open(name)
-        try:
+        with closing(self._folder.open(name)) as file:
             file.forget()
             return file.size == self._segment_bytes and len(self._names) < SPARES_MAX
-        finally:
-            file.close()
 
     def room_bytes(self) -> int:
         """Return the bytes left in spare files if no new one can be created, and otherwise a huge number."""
@@ -119,7 +117,7 @@ class Spares:
             self._folder.rename(making, spare)
         except OSError as error:
             self._shortage = error
-            with contextlib.suppress(OSError):
+            with suppress(OSError):
                 self._folder.remove(making)
         else:
             self._names.append(spare)
@@ -131,10 +129,6 @@ class Spares:
         while name in taken:
             name = f"{prefix}{next(self._numbers)}"
         return name
-
-
-SEGMENT_BYTES = 32 << 20
-_SUFFIX = ".log"
 
 
 class Position(NamedTuple):
@@ -206,11 +200,8 @@ class Segments:
 
     def read(self, run: Sequence[IndexedGroup], first: int, last: int, bytes_max: int) -> list[tuple[int, bytes]]:
         """Read entries from `first` on out of adjacent groups, up to `bytes_max` but at least one."""
-        file = self._folder.open(name_of(run[0].place.segment))
-        try:
+        with closing(self._folder.open(name_of(run[0].place.segment))) as file:
             return read_entries(file, self._key, run, Wanted(first, last, bytes_max))
-        finally:
-            file.close()
 
     def verify(self, begin: Position, end: Position, used: Mapping[int, int]) -> int:
         """Verify every group from `begin` to `end`, and return the bytes read. `used` must be from the same moment.
@@ -221,15 +212,12 @@ class Segments:
         for segment in [number for number in used if begin.segment <= number <= end.segment]:
             block = begin.block if segment == begin.segment else 0
             stop = end.block if segment == end.segment else used[segment]
-            file = self._folder.open(name_of(segment))
-            try:
+            with closing(self._folder.open(name_of(segment))) as file:
                 for group, damaged in walk(file, self._key, segment, block, stop):
                     if damaged:
                         raise RaftLogCorruptError(f"entry {damaged} does not match its checksum")
                     block += group.place.blocks
                     size += group.place.blocks * BLOCK
-            finally:
-                file.close()
             if block != stop:
                 raise RaftLogCorruptError(f"{name_of(segment)}: the group at block {block} is damaged")
         return size
