@@ -139,8 +139,7 @@ def test_many_rows_are_asked_for_before_they_are_read(count: int, asked: int) ->
 @pytest.mark.parametrize(("accounts", "asked"), [(19, 0), (20, 2)])
 def test_in_a_large_ledger_even_one_is(monkeypatch: pytest.MonkeyPatch, accounts: int, asked: int) -> None:
     rows, row_store, _ = half_stored(accounts)
-    for module in ("rows", "row_reader"):
-        monkeypatch.setattr(f"node.ledger.{module}.LARGE_FROM", 20)
+    monkeypatch.setattr("node.ledger.rows.LARGE_FROM", 20)
     RowReader(rows).item(1, Column.FLAGS)
     rows.row(1)
     assert row_store.asked == asked
