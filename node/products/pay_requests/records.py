@@ -315,8 +315,6 @@ def _still_open(draft: Draft, requests: PayRequests, request_ids: list[bytes]) -
         if (operation := draft.operation(request_id)) is not None:
             if operation.wait == WAIT_CUSTOMER and draft.now_ns < operation.expire_time_ns:
                 askers[request_id] = operation.business
-        elif (request := requests.find(request_id)) is not None and requests.state(
-            request
-        ) == pb.PAY_REQUEST_STATE_OPEN:
+        elif (found := requests.find(request_id)) is not None and requests.state(found) == pb.PAY_REQUEST_STATE_OPEN:
             askers[request_id] = ""
     return askers
