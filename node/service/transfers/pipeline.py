@@ -316,7 +316,8 @@ class TransferPipeline:
         listed = self.listed(rules.lists) if rules.lists else {}
         amounts_minor, concerned = wanted[:, AMOUNT], np.zeros(len(wanted), np.bool_)
         if amounts_minor.max() >= rules.least_minor:  # Only the transfers that a rule may affect are checked singly.
-            created_ns, pin_set_ns, tiers = (self.store.columns[wanted[:, PAYER], column] for column in _OF_RULES)
+            payers = self.store.columns[wanted[:, PAYER]]
+            created_ns, pin_set_ns, tiers = (payers[:, column] for column in _OF_RULES)
             concerned = rules.may_concern(amounts_minor, created_ns, pin_set_ns, (tiers >> SIM_SHIFT) * NS, now_ns)
         if listed:
             concerned |= np.isin(wanted[:, PAYER : PAYEE + 1], list(listed)).any(axis=1)
