@@ -301,7 +301,6 @@ def write(report: ChaosReport, saved: SavedRun, folder: Path) -> list[Path]:
 
 
 def draw(report: ChaosReport, operations: Records, path: Path) -> None:
-
     times = acknowledgement_times(operations)
     start_ns = int(operations["invoked_ns"].min())
     buckets = np.arange(start_ns, int(times.max()) + _BUCKET_NS, _BUCKET_NS)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import datetime
 import time
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 import numpy as np
@@ -17,7 +18,7 @@ from cluster.chaos.checker.check import check
 from cluster.chaos.checker.payments import PaymentEvidence, check_payments
 from cluster.chaos.checker.records import Evidence, Outcome, Records
 from cluster.chaos.cluster_under_test import open_cluster
-from cluster.chaos.history import History, numbers_of
+from cluster.chaos.history import Activity, History, numbers_of
 from cluster.chaos.report import ChaosReport
 from cluster.chaos.saved_run import SavedRun
 from cluster.chaos.scenarios import HARMLESS, SOAK, FaultPlan, inject_faults
@@ -103,7 +104,7 @@ class _ChaosRun:
             self._trader = trade.Trader(client, report.seed)
             comparison = observe.StateComparison(self._layout, self._caller)
             load = [traffic, self._people, self._trader, comparison, *([soak.start(client)] if soak else [])]
-            running = asyncio.gather(asyncio.to_thread(self._salaries.run), *(one.run() for one in load))
+            running = asyncio.create_task(self._run_load(load))
             try:
                 marks_ns = await self._inject_faults(traffic)
             finally:  # An interrupted run would otherwise wait forever for the threads of its traffic.
@@ -118,6 +119,9 @@ class _ChaosRun:
         self._measure(traffic, *marks_ns)
         if soak:
             await soak.finish(self._caller)
+
+    async def _run_load(self, load: Sequence[Activity]) -> None:
+        await asyncio.gather(asyncio.to_thread(self._salaries.run), *(one.run() for one in load))
 
     async def _inject_faults(self, traffic: Traffic) -> tuple[int, int, int]:
         """Return the baseline's start, and the faults' start and end."""

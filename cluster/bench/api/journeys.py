@@ -1,7 +1,7 @@
 """Measures a request to pay end to end: the HTTP request, the customer's PIN approval, the payment and the callback.
 
-It reaches the cluster only through HTTP and the Python client. To compare two releases, run this file as a script with
-the interpreter of each checkout.
+It reaches the cluster only through HTTP and the Python client. To compare two releases, run each checkout's own copy of
+this file as a script, because it imports that checkout's helpers.
 """
 
 from __future__ import annotations
@@ -86,7 +86,8 @@ class Journeys(EdgeLoad):
         callback = _read_callback(request.partition(b"\r\n\r\n")[2])
         if (awaited := self._awaited.pop(callback.server_correlation_id, None)) is not None:
             self.credited_minor[shop.account_number] += callback.credited_minor
-            awaited.set_result(callback)
+            if not awaited.cancelled():  # A timeout cancels the checkouts that still wait.
+                awaited.set_result(callback)
 
     async def one(self) -> str:
         """Run a single checkout, for a load that mixes them with other calls. Return what went wrong, or ""."""
