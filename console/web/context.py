@@ -286,11 +286,12 @@ class RequestContext:
     # --- responses ----------------------------------------------------------------------------------------------------
 
     def page(self, template: str, /, **fields: object) -> Response:
-        notice = None
-        if self.found is not None and not self.is_refresh:
-            notice, self.found.notice = self.found.notice, None
-        began = {"ctx": self, "notice": notice, "now_ns": time.time_ns()}
-        return HTMLResponse(templates.render(self.language, template, began | fields))
+        reader = None if self.is_refresh else self.found
+        began = {"ctx": self, "notice": reader.notice if reader else None, "now_ns": time.time_ns()}
+        html = templates.render(self.language, template, began | fields)
+        if reader:  # only now, because a template may fail to read the index, and the notice may hold a one-time secret
+            reader.notice = None
+        return HTMLResponse(html)
 
     def done(self, url: str, template: str = "", /, *, secret: str = "", **fields: object) -> Response:
         """Redirect to a page, which shows the message once."""
