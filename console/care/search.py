@@ -111,11 +111,6 @@ def _row_of(account: ledger_pb2.Account) -> dict[str, Any]:
     }  # fmt: skip
 
 
-def currencies_in_use(ctx: RequestContext) -> list[str]:
-    """Return the currencies that have accounts, the default first."""
-    return ctx.currencies
-
-
 def _payment_named(ctx: RequestContext, query: Query) -> bytes:
     requests = [payments_pb2.LookupPaymentRequest(receipt=receipt) for receipt in query.receipts]
     for request in [payments_pb2.LookupPaymentRequest(payment_id=query.payment_id)] if query.payment_id else requests:

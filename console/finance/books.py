@@ -13,7 +13,6 @@ from kibubu.savings.v1 import savings_pb2
 from starlette.responses import Response
 
 from console import labels
-from console.care.search import currencies_in_use
 from console.errors import RefusedError
 from console.finance import balances
 from console.finance.balances import TAX_TITLES, balance_rows, obligation_of, tax_rows, tax_wording
@@ -112,7 +111,7 @@ def _trial_balance(ctx: RequestContext) -> Response:
     ]
     sheet = _sheet(ctx, "trial-balance", ctx.say(N_("Trial balance")), (first, last), _TRIAL_TITLES, rows)
     return _downloaded(ctx, sheet) or ctx.page(
-        "finance/books.html", sheet=sheet, accounts=found, first=first, last=last, currencies=currencies_in_use(ctx),
+        "finance/books.html", sheet=sheet, accounts=found, first=first, last=last, currencies=ctx.currencies,
         is_balanced=totals[3] == 0 and totals[1] == totals[2],
     )  # fmt: skip
 
@@ -190,7 +189,7 @@ def _commission(ctx: RequestContext) -> Response:
     sheet = _sheet(ctx, "commission", ctx.say(N_("Commission by agent")), (first, last), _COMMISSION_TITLES, rows)
     return _downloaded(ctx, sheet) or ctx.page(
         "finance/commission.html", agents=paging.by_key(agents, lambda one: one["account"]), first=first, last=last,
-        total_minor=total_minor, currencies=currencies_in_use(ctx),
+        total_minor=total_minor, currencies=ctx.currencies,
     )  # fmt: skip
 
 
@@ -220,7 +219,7 @@ def _revenue(ctx: RequestContext) -> Response:
     taxes = _sheet(ctx, "taxes", ctx.say(N_("Taxes")), (first, last), TAX_TITLES, by_tax)
     return _downloaded(ctx, taxes if ctx.text("report") == "taxes" else sheet) or ctx.page(
         "finance/revenue.html", sheet=sheet, taxes=taxes, worded=worded, first=first, last=last, totals=totals,
-        currencies=currencies_in_use(ctx),
+        currencies=ctx.currencies,
     )  # fmt: skip
 
 
@@ -243,7 +242,7 @@ def _download(ctx: RequestContext, sheet: Sheet) -> Response:
 def _savings(ctx: RequestContext) -> Response:
     rows = balance_rows(ctx, ctx.today, ctx.today)
     return ctx.page(
-        "finance/savings.html", currencies=currencies_in_use(ctx), owed=obligation_of(rows),
+        "finance/savings.html", currencies=ctx.currencies, owed=obligation_of(rows),
         terms=ctx.ask(savings_pb2.GetSavingsTermsRequest(currency=ctx.currency.letters)),
         tax_minor=sum(one.closing_minor for one in rows if one.handle == WITHHOLDING_TAX),
     )  # fmt: skip

@@ -7,7 +7,6 @@ from kibubu.ledger.v1 import ledger_pb2
 from kibubu.staff.v1 import staff_pb2
 from starlette.responses import Response
 
-from console.care.search import currencies_in_use
 from console.errors import RefusedError, refused_by_ledger
 from console.finance.balances import TAX_PREFIX, tax_accounts
 from console.finance.bank.evidence import DIFFERS, FOUND, MISSING, REFUSALS, TAKEN, BankEvidence, Evidence, Shown
@@ -85,7 +84,7 @@ def _form(ctx: RequestContext) -> Response:
         lately = queries.issues_lately(db, ctx.currency.number, skip=issued, count=PAGE_ROWS + 1)
         taxes = {one["handle"].partition("/")[2]: one["name"] for one in tax_accounts(db, ctx.currency.number)}
     return ctx.page(
-        "finance/float.html", kinds=OUTLETS | _OWN | taxes, currencies=currencies_in_use(ctx), line=line,
+        "finance/float.html", kinds=OUTLETS | _OWN | taxes, currencies=ctx.currencies, line=line,
         lines=paging.by_key(lines, lambda _: skipped + _LINES_SHOWN, "bank_after", _LINES_SHOWN),
         lately=paging.by_key(lately, lambda _: issued + PAGE_ROWS),
         alone_minor=allowances_minor(ctx, ctx.currency)["float"],

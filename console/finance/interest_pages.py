@@ -15,7 +15,6 @@ from kibubu.config.v1 import config_pb2
 from kibubu.staff.v1 import staff_pb2
 from starlette.responses import Response
 
-from console.care.search import currencies_in_use
 from console.errors import RefusedError, not_found
 from console.finance.bank.evidence import DIFFERS, FOUND, MISSING, BankEvidence, Shown
 from console.finance.bank.scope import Scope, index_is_behind
@@ -124,7 +123,7 @@ def _periods(ctx: RequestContext) -> Response:
             paying.append(terms)
     return ctx.page(
         "finance/interest.html", periods=paging.by_offset(ctx, reversed(periods)), paying=paying,
-        currencies=currencies_in_use(ctx), PERCENT=HOLDERS_PERCENT,
+        currencies=ctx.currencies, PERCENT=HOLDERS_PERCENT,
     )  # fmt: skip
 
 

@@ -9,7 +9,6 @@ from datetime import date, timedelta
 
 from starlette.responses import Response
 
-from console.care.search import currencies_in_use
 from console.database.tables.bank import settlements
 from console.errors import not_found
 from console.finance.balances import balance_rows, obligation_of
@@ -69,7 +68,7 @@ def _matches(ctx: RequestContext) -> Response:
     found = Matches(Scope.of(ctx)).newest(paging.position(ctx), PAGE_ROWS + 1, filter_in_query(ctx), status)
     return ctx.page(
         "finance/matches.html", page=paging.by_key(found, lambda one: one.row.number), RULES=RULES,
-        statuses={key: ctx.say(label) for key, label in _STATUSES.items()}, currencies=currencies_in_use(ctx),
+        statuses={key: ctx.say(label) for key, label in _STATUSES.items()}, currencies=ctx.currencies,
     )  # fmt: skip
 
 
@@ -92,7 +91,7 @@ def _adjustments(ctx: RequestContext) -> Response:
     return ctx.page(
         "finance/adjustments.html", page=paging.by_key(found, lambda one: one.number), KINDS=ADJUSTMENT_KINDS,
         states={one.number: _STATES[adjustments.state_of(one, now_ns)] for one in found},
-        currencies=currencies_in_use(ctx),
+        currencies=ctx.currencies,
     )  # fmt: skip
 
 
@@ -126,7 +125,7 @@ def _report_days(ctx: RequestContext) -> Response:
     page = paging.by_offset(ctx, days, size=_DAYS_SHOWN)
     newest = ((day, next(iter(reports.signed(day)), None)) for day in page.rows)
     rows = [(day, signed, signed is not None and reports.has_changed(signed)) for day, signed in newest]
-    return ctx.page("finance/reports.html", page=page, rows=rows, currencies=currencies_in_use(ctx))
+    return ctx.page("finance/reports.html", page=page, rows=rows, currencies=ctx.currencies)
 
 
 def _obligation(ctx: RequestContext, day: date) -> Obligation:

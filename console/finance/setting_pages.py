@@ -17,7 +17,6 @@ from msgspec.structs import asdict, fields
 from starlette.responses import Response
 
 from console import labels
-from console.care.search import currencies_in_use
 from console.errors import RefusedError, refused_by_ledger
 from console.languages import N_
 from console.web.context import RequestContext, saved_as, upload_as_file
@@ -92,7 +91,7 @@ def _prices(ctx: RequestContext) -> Response:
     alone = {name: plain(minor, currency) for name, minor in allowances_minor(ctx, currency).items()}
     return ctx.page(
         "finance/prices.html", tariff=tariff, tiers=own_tiers, alone=alone, NAMES=ALLOWANCE_NAMES,
-        kind_named=_kind_named, prices=money, currencies=currencies_in_use(ctx),
+        kind_named=_kind_named, prices=money, currencies=ctx.currencies,
     )  # fmt: skip
 
 
@@ -161,7 +160,7 @@ def _protection(ctx: RequestContext) -> Response:
     return ctx.page(
         "finance/protection.html", versions=versions, key=key, values=asdict(protection_from(table, ctx.currency)),
         is_on=any(one <= ctx.parts.time_ns() for one in versions.values()), LABELS=PROTECTION_LABELS,
-        day=max(ctx.today, ctx.currency.clock.date_of(versions.get(key, 0))), currencies=currencies_in_use(ctx),
+        day=max(ctx.today, ctx.currency.clock.date_of(versions.get(key, 0))), currencies=ctx.currencies,
     )  # fmt: skip
 
 

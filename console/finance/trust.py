@@ -11,7 +11,6 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from kibubu.rails.v1 import reconciliation_pb2
 from starlette.responses import Response
 
-from console.care.search import currencies_in_use
 from console.database.tables.bank import bank_files
 from console.finance.balances import BalanceRow, balance_rows, obligation_of
 from console.finance.bank import matching
@@ -172,7 +171,7 @@ def trust_page(ctx: RequestContext) -> Response:
         cover = cover_of(position, of_today, matches, all_entries, Queues(ctx.ask, scope.letters))
     written_off_minor, to_review = matches.totals()
     return ctx.page(
-        "finance/trust.html", currencies=currencies_in_use(ctx), accounts=BankAccounts(scope).listed(),
+        "finance/trust.html", currencies=ctx.currencies, accounts=BankAccounts(scope).listed(),
         position=position, owed=obligation_of(rows), cover=cover, lines=lines,
         lines_count=matches.open_lines_total(wanted)[0], entries=paging.by_offset(ctx, entries, "ledger_after"),
         entries_count=len(entries), suggestions=matching.suggestions(lines.rows, all_entries),
@@ -245,7 +244,7 @@ def _open_again(ctx: RequestContext) -> Response:
 def _files(ctx: RequestContext) -> Response:
     accounts = BankAccounts(Scope.of(ctx))
     return ctx.page(
-        "finance/files.html", removed=accounts.listed(removed=True), currencies=currencies_in_use(ctx),
+        "finance/files.html", removed=accounts.listed(removed=True), currencies=ctx.currencies,
         page=paging.by_key(accounts.files(paging.position(ctx), PAGE_ROWS + 1), lambda one: one.number),
     )  # fmt: skip
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import msgspec
 from starlette.responses import Response
 
-from console.care.search import currencies_in_use
 from console.compliance.cases.labels import RULES
 from console.compliance.monitoring.rules import LARGE_CASH, PATTERNS
 from console.compliance.monitoring.thresholds import Thresholds, ThresholdVersion, add_version, in_force, versions
@@ -40,7 +39,7 @@ def _show(ctx: RequestContext) -> Response:
     ctx.record("looked", PATH)
     return ctx.page(
         "compliance/thresholds.html", form=_FORM, values=values, day=day, versions=own[:LONG_LIST_MAX],
-        is_sample=all(one.effective > day for one in own), currencies=currencies_in_use(ctx),
+        is_sample=all(one.effective > day for one in own), currencies=ctx.currencies,
     )  # fmt: skip
 
 

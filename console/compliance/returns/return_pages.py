@@ -11,7 +11,6 @@ import sqlalchemy as sa
 from starlette.responses import Response
 
 from console import labels
-from console.care.search import currencies_in_use
 from console.compliance.returns.figures import Month
 from console.compliance.returns.monthly import MonthlyReturn
 from console.database.columns import total
@@ -101,7 +100,7 @@ def _money_by_owner(last: int, owners: range) -> sa.Subquery:
 def _forms(ctx: RequestContext) -> Response:
     month_end = ctx.today.replace(day=1) - timedelta(days=1)
     return ctx.page(
-        "returns/downloads.html", month_end=month_end, months=IDLE_MONTHS_DEFAULT, currencies=currencies_in_use(ctx)
+        "returns/downloads.html", month_end=month_end, months=IDLE_MONTHS_DEFAULT, currencies=ctx.currencies
     )
 
 
