@@ -30,10 +30,8 @@ from kibubu_shared.tables.problems import quoted
 from kibubu_shared.tables.table import AS_FOUND, Line, ReadOptions, Table, read_table
 
 NAME_BYTES_MAX = 64
-_NAME, TIER = (
-    Column("name", f"customer name, {columns.NAME_TITLES}", is_needed=True),
-    Column("tier", columns.TIER_TITLES),
-)
+_NAME = Column("name", f"customer name, {columns.NAME_TITLES}", is_needed=True)
+TIER = Column("tier", columns.TIER_TITLES)
 
 
 class Customer(NamedTuple):

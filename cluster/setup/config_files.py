@@ -296,7 +296,7 @@ def node_config(layout: Layout, node_id: str) -> str:
         for peer in NODE_IDS
         if peer != node_id
     )
-    return config_text(content) + "".join(_table("[peers]", peer) for peer in peers)
+    return config_text(content) + "".join(_table("[peers]", peer) for peer in peers)  # [[peers]]
 
 
 def write_fraud_config(layout: Layout) -> None:

@@ -100,18 +100,22 @@ class PayeeCheck(Protocol):
 
     def may_ask(self, account: int) -> bool:
         """Return whether any payment to this account may need approval. It is never called for a customer."""
+
+    def is_needed(self, order: Order) -> bool: ...
+
+    async def accepts(self, order: Order) -> bool:
+        """Ask the payee, which may take seconds. Raises a ServiceError."""
+
+
+class _NoPayeeCheck:
+    def may_ask(self, account: int) -> bool:
         return False
 
     def is_needed(self, order: Order) -> bool:
         return False
 
     async def accepts(self, order: Order) -> bool:
-        """Ask the payee, which may take seconds. Raises a ServiceError."""
         return True
-
-
-class _NoPayeeCheck(PayeeCheck):
-    """Asks nobody."""
 
 
 NO_PAYEE_CHECK: PayeeCheck = _NoPayeeCheck()

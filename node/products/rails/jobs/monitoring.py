@@ -26,15 +26,6 @@ from node.storage.books.ledger_store import LedgerStore
 
 _PENDING = (OutgoingState.RESERVED, OutgoingState.SENDING, OutgoingState.ACCEPTED, OutgoingState.NEEDS_REVIEW)
 _BY_ACCOUNT = ["partner", "currency"]
-_GAUGES = {  # descriptions and labels, in the order in which `collect` unpacks them
-    "kibubu_outgoing_payments": ("Outgoing payments that are pending, by state", ["partner", "state"]),
-    "kibubu_outgoing_oldest_seconds": ("Age of the oldest pending outgoing payment", ["partner"]),
-    "kibubu_partner_prepaid_minor": ("Prepaid balance with a partner, less what is reserved", _BY_ACCOUNT),
-    "kibubu_partner_prepaid_low_minor": ("Prepaid balance below which a partner needs a top-up", _BY_ACCOUNT),
-    "kibubu_partner_backlog_full": ("1 while a partner's backlog causes new payments to be refused", _BY_ACCOUNT),
-    "kibubu_incoming_review_payments": ("Incoming payments that are overdue or were taken back", ["currency"]),
-    "kibubu_suspense_minor": ("Incoming money that staff have yet to allocate", ["currency"]),
-}
 BALANCE_REFRESH_NS = 900 * 10**9  # An unchanged balance is written again only after this time.
 
 
@@ -43,8 +34,33 @@ class RailsMetrics(Collector):
         self._engine, self._view, self._guard = parts.shared(OutgoingEngine), parts.view, parts.guard
 
     def collect(self) -> Iterator[Metric]:
-        gauges = [GaugeMetricFamily(name, text, labels=labels) for name, (text, labels) in _GAUGES.items()]
-        pending, oldest, prepaid, low, full, incoming, suspense = gauges
+        pending = GaugeMetricFamily(
+            "kibubu_outgoing_payments", "Outgoing payments that are pending, by state", labels=["partner", "state"]
+        )
+        oldest = GaugeMetricFamily(
+            "kibubu_outgoing_oldest_seconds", "Age of the oldest pending outgoing payment", labels=["partner"]
+        )
+        prepaid = GaugeMetricFamily(
+            "kibubu_partner_prepaid_minor", "Prepaid balance with a partner, less what is reserved", labels=_BY_ACCOUNT
+        )
+        low = GaugeMetricFamily(
+            "kibubu_partner_prepaid_low_minor",
+            "Prepaid balance below which a partner needs a top-up",
+            labels=_BY_ACCOUNT,
+        )
+        full = GaugeMetricFamily(
+            "kibubu_partner_backlog_full",
+            "1 while a partner's backlog causes new payments to be refused",
+            labels=_BY_ACCOUNT,
+        )
+        incoming = GaugeMetricFamily(
+            "kibubu_incoming_review_payments",
+            "Incoming payments that are overdue or were taken back",
+            labels=["currency"],
+        )
+        suspense = GaugeMetricFamily(
+            "kibubu_suspense_minor", "Incoming money that staff have yet to allocate", labels=["currency"]
+        )
         if self._guard.is_ready():
             reviews = Counter(one.currency for _, one in open_reviews(self._view.store))
             for currency in (one.letters for one in self._view.store.currencies):
@@ -54,7 +70,7 @@ class RailsMetrics(Collector):
                     incoming.add_metric([currency], reviews[currency])
             now_ns = self._view.time_ns()
             self._add_queues(pending, oldest, self._add_balances(prepaid, low, full, now_ns), now_ns)
-        yield from gauges
+        yield from (pending, oldest, prepaid, low, full, incoming, suspense)
 
     def _add_balances(
         self, prepaid: GaugeMetricFamily, low: GaugeMetricFamily, full: GaugeMetricFamily, now_ns: int
