@@ -31,9 +31,8 @@ UNIQUE_ID_MS = 1  # the `begun_ms` of a session whose ID is never reused, so tha
 # In a sealed path, a mark is a control character that no phone can type, followed by a number. Edges of different
 # releases share a store, so these forms are fixed.
 _WRONG_PIN, _STOPPABLE, _CHALLENGED, _STALE_QUOTE = "\x18", "\x19", "\x1a", "\x18q"
-_INPUT_RESULT = (
-    "\x18t"  # followed by JSON; an edge that does not know this mark ends the session, as for any overlong input
-)
+# JSON follows this mark. An edge that does not know it ends the session, as for any overlong input.
+_INPUT_RESULT = "\x18t"
 _MARKS: dict[str, Callable[[int], Mark]] = {
     _WRONG_PIN: WrongPin,
     _STOPPABLE: Stoppable,

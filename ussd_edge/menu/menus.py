@@ -20,6 +20,8 @@ from ussd_edge.menu.state import MenuState, last_view
 from ussd_edge.menu.texts import N_
 from ussd_edge.menu.words import Words
 
+# These tables find the menu items that the operator's partners, tariff and products do not support.
+#
 # The ledger refuses these journeys at every entry point. A product that is closed to new business keeps the journeys
 # with which customers take their money out, see their debt or cancel an order.
 

@@ -26,7 +26,9 @@ from ussd_edge.sms.limits import ONE_SMS_SEPTETS_MAX, TEXT_SEPTETS_MAX
 from ussd_edge.sms.sentences import INCOMING_KIND, Party, parties_of, parties_of_dispute
 from ussd_edge.sms.shard_assignment import EVERYTHING, ShardAssignment
 
-# In M-PESA's format, the missing spaces and the irregular full stops are deliberate. Strict parsers require them.
+# These receipts have M-PESA's format, for bookkeeping programs that parse it. They read English only.
+#
+# The missing spaces and the irregular full stops are M-PESA's, and strict parsers require them.
 
 _MPESA_BALANCE = "New {brand} balance is {balance}."
 _MPESA_SENT = "{receipt} Confirmed. {amount} sent to {name} {number} on {date} at {time}. " + _MPESA_BALANCE

@@ -80,7 +80,7 @@ class Queue:
         self._serve_next(one.sms.msisdn)
 
     def again(self, one: QueuedSms, due_s: float) -> None:
-        """Schedule a retry. Later messages to the phone wait only for the first limits.IN_ORDER_ATTEMPTS attempts."""
+        """Schedule a retry. Later messages to the phone wait only for the first IN_ORDER_ATTEMPTS attempts."""
         one.attempts += 1
         self._put(one, due_s)
         if one.attempts >= limits.IN_ORDER_ATTEMPTS:
