@@ -21,13 +21,13 @@ def will_ask(*, yes: bool) -> bool:
     return not yes and is_interactive()
 
 
-def confirm(plan: str, *, yes: bool, scripts_go_on: bool = False) -> None:
-    """Show `plan` and ask for confirmation. Without a terminal, fail unless `yes` or `scripts_go_on` is set.
+def confirm(plan: str, *, yes: bool, skip_in_scripts: bool = False) -> None:
+    """Show `plan` and ask for confirmation. Without a terminal, fail unless `yes` or `skip_in_scripts` is set.
 
-    `plan` consists of complete sentences with names and amounts. `scripts_go_on` keeps scripts working with commands
+    `plan` consists of complete sentences with names and amounts. `skip_in_scripts` keeps scripts working with commands
     that did not ask in earlier releases.
     """
-    if yes or (scripts_go_on and not is_interactive()):
+    if yes or (skip_in_scripts and not is_interactive()):
         return
     if not is_interactive():
         raise CommandError(f"{plan}\nNothing was done: there is no terminal to ask at, so pass --yes.", ExitCode.USAGE)

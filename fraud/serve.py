@@ -118,20 +118,25 @@ class ModelCollector(Collector):
             if model is not None:
                 info.add_metric([model.sha256[:8], slot], 1)
         yield info
-        about = "Population stability index of the last 20,000 payments against the training data"
-        yield _by_feature("kibubu_fraud_psi", about, self._slots.drift.psi())
-        about = "Share of payments for which a feature has no value"
-        yield _by_feature("kibubu_fraud_missing_share", about, self._slots.drift.missing_shares())
-        about = "Share of honest payments that the model card expects to be held"
-        share = float(self._slots.champion.card["report"]["honest_held_share"])
-        yield GaugeMetricFamily("kibubu_fraud_trained_alert_share", about, value=share)
-
-
-def _by_feature(name: str, about: str, values: Mapping[str, float]) -> Metric:
-    gauge = GaugeMetricFamily(name, about, labels=["feature"])
-    for feature, value in values.items():
-        gauge.add_metric([feature], value)
-    return gauge
+        psi = GaugeMetricFamily(
+            "kibubu_fraud_psi",
+            "Population stability index of the last 20,000 payments against the training data",
+            labels=["feature"],
+        )
+        for name, value in self._slots.drift.psi().items():
+            psi.add_metric([name], value)
+        yield psi
+        missing = GaugeMetricFamily(
+            "kibubu_fraud_missing_share", "Share of payments for which a feature has no value", labels=["feature"]
+        )
+        for name, value in self._slots.drift.missing_shares().items():
+            missing.add_metric([name], value)
+        yield missing
+        held = GaugeMetricFamily(
+            "kibubu_fraud_trained_alert_share", "Share of honest payments that the model card expects to be held"
+        )
+        held.add_metric([], float(self._slots.champion.card["report"]["honest_held_share"]))
+        yield held
 
 
 def rows_of(request: fraud_pb2.ScoreRequest) -> Floats:

@@ -214,7 +214,7 @@ def restore(folder: Path, erasures: tuple[Path, ...], *, yes: bool) -> None:
     with_ledger = next((node for node in NODE_IDS if (layout.data_dir(node) / "ledger").exists()), NODE_IDS[0])
     loss = _of_node(layout, with_ledger, "loss", folder)
     click.echo(loss)
-    confirmation.confirm(f"This replaces the ledger of {', '.join(NODE_IDS)}.", yes=yes, scripts_go_on=True)
+    confirmation.confirm(f"This replaces the ledger of {', '.join(NODE_IDS)}.", yes=yes, skip_in_scripts=True)
     ready = {node: layout.data_dir(node).with_name(f"{node}.restored") for node in NODE_IDS}
     lists = [f"--erasures={path.absolute()}" for path in erasures]
     try:

@@ -19,7 +19,7 @@ from cluster.errors import CommandError, expected
 from kibubu_shared.admin.layout import CLUSTER_VARIABLE, HOME_VARIABLE, REVIEW, LayoutError
 
 _SERVICE_ALIASES = {"console": REVIEW}
-_PASSES_S = 1.0  # `status` does not report trouble that ends within this time
+_TRANSIENT_S = 1.0  # `status` does not report trouble that ends within this time
 
 
 @click.command()
@@ -35,7 +35,7 @@ def status(*, check: bool) -> None:
         found = health.node_statuses(layout, caller)
         output.result(inspection.status_table(layout, found), nodes=found)
         output.result(inspection.services_line(layout))
-        remaining = health.wait_for_healthy_nodes(layout, caller, _PASSES_S)
+        remaining = health.wait_for_healthy_nodes(layout, caller, _TRANSIENT_S)
         problems = [*map(str, remaining), *health.setting_lines(found)]
     if layout.is_local:
         output.result(running=[name for name in layout.services if processes.find_process(layout.pid_file(name))])

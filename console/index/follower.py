@@ -30,7 +30,7 @@ from kibubu_client.leader import LeaderCaller
 from kibubu_shared.process.tasks import in_thread
 
 RETRY_S = 5.0
-LOOK_EVERY_S = 1.0  # how often to look for new accounts
+POLL_EVERY_S = 1.0  # how often to look for new accounts
 WRITE_EVERY_S = 0.5  # unless the index is behind; a transaction costs as much as a hundred payments
 _NEW_FIRST, _NEW_MAX = 8, 1_000  # account numbers in one look-up
 _REREAD = 50  # existing accounts that each look-up reads again, to refresh their names
@@ -78,14 +78,14 @@ class Follower:
         if self._index.is_damaged:
             await in_thread(self._index.rebuild)
         if not await in_thread(self._index.take_lease):
-            await asyncio.sleep(LOOK_EVERY_S)
+            await asyncio.sleep(POLL_EVERY_S)
             return
         try:
             await self._follow(turn)
         except AheadOfLogError as error:
             _log.warning("rebuilding the search index: %s", error)
             await in_thread(self._index.rebuild)
-            await asyncio.sleep(LOOK_EVERY_S)
+            await asyncio.sleep(POLL_EVERY_S)
 
     async def _follow(self, turn: int) -> None:
         """Write pages until the index must be rebuilt. Reading, preparing and writing overlap."""
@@ -123,7 +123,7 @@ class Follower:
 
     async def _prepare(self, pages: Sequence[feed_pb2.FollowResponse]) -> writer.Batch:
         numbers = await in_thread(writer.accounts_in, (event for page in pages for event in page.events))
-        if max(numbers, default=0) > self._accounts or time.monotonic() >= self._accounts_read_s + LOOK_EVERY_S:
+        if max(numbers, default=0) > self._accounts or time.monotonic() >= self._accounts_read_s + POLL_EVERY_S:
             await self._read_accounts()
         return await in_transaction(self._index.reading(_PREPARE_S_MAX), writer.prepare, pages, numbers)
 

@@ -22,7 +22,7 @@ from prometheus_client import CollectorRegistry
 from prometheus_client.core import GaugeMetricFamily, Metric
 
 from kibubu_shared.process.config import ConfigError, Table
-from kibubu_shared.process.reloading import Reloadable, labelled_gauge
+from kibubu_shared.process.reloading import Reloadable
 from kibubu_shared.process.settings import OptionalPath
 
 ROLES_PROVED = b"# Every server proves its role."  # the same marker line as in kibubu_client/certificates.py
@@ -79,16 +79,27 @@ class _Collector:
         yield GaugeMetricFamily(
             "kibubu_certificate_expires_timestamp_seconds", "Expiry time of this process's certificate", _ends_s(source)
         )
-        meaning = "Expiry time of the CA that signed this process's certificate"
-        yield GaugeMetricFamily("kibubu_authority_expires_timestamp_seconds", meaning, _authority_ends_s(source))
+        yield GaugeMetricFamily(
+            "kibubu_authority_expires_timestamp_seconds",
+            "Expiry time of the CA that signed this process's certificate",
+            _authority_ends_s(source),
+        )
         checks_roles = ROLES_PROVED in source.pems.ca.splitlines()
         yield GaugeMetricFamily("kibubu_checks_server_role", "1 if this process verifies servers' roles", checks_roles)
-        meaning = "Each trusted CA; 1 if it signed this process's certificate"
-        trusted = [([authority], has_signed) for authority, has_signed in source.authorities().items()]
-        yield labelled_gauge("kibubu_authority_info", meaning, ["authority"], trusted)
-        meaning = "Each client that has called since the trusted CAs changed"
-        callers = [(labels, 1) for labels in sorted(source.callers())]
-        yield labelled_gauge("kibubu_caller_info", meaning, ["caller", "authority"], callers)
+        trusted = GaugeMetricFamily(
+            "kibubu_authority_info", "Each trusted CA; 1 if it signed this process's certificate", labels=["authority"]
+        )
+        for authority, has_signed in source.authorities().items():
+            trusted.add_metric([authority], has_signed)
+        yield trusted
+        callers = GaugeMetricFamily(
+            "kibubu_caller_info",
+            "Each client that has called since the trusted CAs changed",
+            labels=["caller", "authority"],
+        )
+        for labels in sorted(source.callers()):
+            callers.add_metric(labels, 1)
+        yield callers
 
 
 def _ends_s(source: TlsSource) -> float:

@@ -7,7 +7,7 @@ import logging
 import queue
 import signal
 import threading
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import Protocol
 
 from prometheus_client import CollectorRegistry
@@ -53,13 +53,9 @@ class Reloader:
                 _log.info("SIGHUP: %s", problems or "the certificates and keys on the disk are in use")
 
     def collect(self) -> Iterable[Metric]:
-        refused = [([setting], bool(one.problem)) for setting, one in self._files.items()]
-        meaning = "1 if a replaced certificate or key was rejected"
-        yield labelled_gauge("kibubu_file_refused", meaning, ["setting"], refused)
-
-
-def labelled_gauge(name: str, meaning: str, labels: list[str], samples: Iterable[tuple[Sequence[str], int]]) -> Metric:
-    family = GaugeMetricFamily(name, meaning, labels=labels)
-    for values, value in samples:
-        family.add_metric(values, value)
-    return family
+        refused = GaugeMetricFamily(
+            "kibubu_file_refused", "1 if a replaced certificate or key was rejected", labels=["setting"]
+        )
+        for setting, one in self._files.items():
+            refused.add_metric([setting], bool(one.problem))
+        yield refused

@@ -125,9 +125,11 @@ def begin(
 def _follow_files(tls: TlsSource | None, https: ServerContext | None, registry: CollectorRegistry) -> None:
     if tls is not None:
         note_certificate(tls, registry)
-    meaning = "Expiry time of the HTTPS certificate, or +Inf without one"
-    expiry = Gauge("kibubu_https_expires_timestamp_seconds", meaning, registry=registry)
-    expiry.set_function(lambda: https.ends_s if https else math.inf)
+    Gauge(
+        "kibubu_https_expires_timestamp_seconds",
+        "Expiry time of the HTTPS certificate, or +Inf without one",
+        registry=registry,
+    ).set_function(lambda: https.ends_s if https else math.inf)
     Reloader(tls=tls, https=https).start(registry)
 
 

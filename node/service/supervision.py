@@ -45,7 +45,7 @@ class Job(NamedTuple):
 
     poll: Callable[[], Awaitable[object]]
     poll_s: float
-    looks_while_paused: bool = False  # The step itself leaves out what a pause stops.
+    polls_while_paused: bool = False  # The step itself leaves out what a pause stops.
 
 
 class JobState:
@@ -97,7 +97,7 @@ class JobState:
             self.step_began_s = self.step_began_s or sources.monotonic()
             job = build()
             while job is not None:
-                if job.looks_while_paused or not self.is_paused():
+                if job.polls_while_paused or not self.is_paused():
                     await job.poll()
                 self.step_began_s = None
                 await asyncio.sleep(job.poll_s)

@@ -204,7 +204,7 @@ class ConfigServicer(Servicer, config_pb2_grpc.ConfigServiceServicer):
         """Refuse float or interest that another proposal has paid meanwhile, and what a legal freeze forbids."""
         check_interest_approval(self._store, proposed)
         await self._bank_references.check_approval(proposed.transfers)
-        unapplied = self._admission.commands_on_their_way
+        unapplied = self._admission.unapplied_commands
         check_legal_freezes(self._store, proposed.commands, unapplied)
         # If an earlier command took the new handle, the account would still lose its old one.
         for handle in (one.add_handle.handle for one in proposed.commands if one.HasField("add_handle")):

@@ -205,7 +205,7 @@ class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
                 commands += further
                 new += [update, *others]
         # A proposal is checked when it is approved.
-        freezes.check_legal_freezes(self._store, commands, self._admission.commands_on_their_way)
+        freezes.check_legal_freezes(self._store, commands, self._admission.unapplied_commands)
         beside = [*block_marks_for(self._store, commands), *freezes.takeovers(self._store, commands)]
         beside += closing_records(self._store, commands)
         freeze = freezes.Freeze(role, actor.reason if (actor := current_actor()) is not None else "")

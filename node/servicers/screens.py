@@ -76,7 +76,7 @@ class Dials:
         found = [states.phone(one.currency, one.msisdn) for one in phones]
         accounts = [one.account for one in found]
         rows = store.applied_table(accounts).tolist()
-        states.rows_at_hand = dict(zip(accounts, rows, strict=True))
+        states.prefetched_rows = dict(zip(accounts, rows, strict=True))
         heads = [row[_LAST_REFERENCE] if row[LAST_OUT] else 0 for row in rows]
         sends = list(map(_last_sends, store.payments_made(accounts, heads, DIAL_WALK_MAX)))
         reversed_ids = self._reversed([one.payment_id for some in sends for one in some or ()])

@@ -34,7 +34,7 @@ from kibubu_client.feed import Feed
 from kibubu_shared.process.tasks import in_thread
 from node.ledger.columns import AccountFlag
 
-LOOK_EVERY_S = 1.0  # for a new list and for officers' decisions; also the shortest time between idle commits
+POLL_EVERY_S = 1.0  # for a new list and for officers' decisions; also the shortest time between idle commits
 ENFORCE_EVERY_S = 60.0
 PAGE_ACCOUNTS = 1_000
 _PAGES_AT_ONCE_MAX = 16
@@ -51,7 +51,7 @@ class Screening(Check):
     async def run(self) -> None:
         """Wait for the first list, and then work until one of the tasks fails."""
         while not await self._load_lists():
-            await asyncio.sleep(LOOK_EVERY_S)
+            await asyncio.sleep(POLL_EVERY_S)
         first = await self._holders(page_size=1)
         start = dict.fromkeys(progress.c.keys(), 0) | {"number": 1, "position": first.as_of_position + 1}
         await in_transaction(self.worker.writing(), insert_new, progress, start)
@@ -136,7 +136,7 @@ class Screening(Check):
         await in_thread(self._screen, holders, payments, {"position": pages[-1].next_position})
         self._needs_enforcing |= any(not self._frozen_people.isdisjoint(_marks_of(one)) for one in holders)
         if pages[-1].next_position > pages[-1].applied_position:
-            await asyncio.sleep(LOOK_EVERY_S)  # Each commit briefly holds SQLite's only write lock.
+            await asyncio.sleep(POLL_EVERY_S)  # Each commit briefly holds SQLite's only write lock.
         return pages[-1].next_position
 
     async def _keep_rescreening(self) -> None:
@@ -145,7 +145,7 @@ class Screening(Check):
         while True:
             number, reached = await self._load_lists(), await in_thread(self._progress)
             if reached.import_number == number and reached.finished_ns:
-                await asyncio.sleep(LOOK_EVERY_S)
+                await asyncio.sleep(POLL_EVERY_S)
                 continue
             after = reached.after_account if reached.import_number == number else 0
             if seen_number != number or not after:  # Changes after this position reach the new lists through the feed.
@@ -187,7 +187,7 @@ class Screening(Check):
                 with suppress(OlderReleaseError):  # Screening must go on during an upgrade.
                     for row in (row for row in rows if row.account == lists.OUTSIDE):
                         await self._enforce_block(row)
-            await asyncio.sleep(LOOK_EVERY_S)
+            await asyncio.sleep(POLL_EVERY_S)
 
     async def _enforce(self, rows: Sequence[sa.Row[Any]]) -> None:
         """Freeze and unfreeze accounts as the rows say, and add the further accounts of each frozen person."""

@@ -169,7 +169,7 @@ class OutboxServicer(Servicer, feed_pb2_grpc.OutboxServiceServicer):
             return HoldLeaseResponse()
         response = HoldLeaseResponse(lease_ms=int(OUTBOX_LEASE_S * 1_000), holder_name=name)
         if not request.takes:
-            response.is_wanted_by_another = self._shares.is_one_too_many(caller, shard, holders, now_s)
+            response.is_wanted_by_another = self._shares.holds_too_many(caller, shard, holders, now_s)
             return response
         if (progress := self._progress_of(shard).read()) is not None:
             response.progress.CopyFrom(progress)
@@ -272,7 +272,7 @@ class ShardBalancer:
         is_known = now_s - self._heard[caller].first_s >= OUTBOX_HEARD_S
         return not own or (is_known and own < self._share(shard.count))
 
-    def is_one_too_many(self, caller: bytes, shard: Shard, holders: Holders, now_s: float) -> bool:
+    def holds_too_many(self, caller: bytes, shard: Shard, holders: Holders, now_s: float) -> bool:
         own = sorted(one for one, holder in self._held(holders, now_s).items() if holder == caller)
         return shard in own[self._share(shard.count) :]
 

@@ -10,7 +10,7 @@ from node.payments import fee_policies
 from node.payments.tariff_changes import Changes
 from node.products.bills.api import PresentBillKind
 from node.products.bills.records import BILL, BILLS, BillNotes, Bills
-from node.service.operations.paging import EVER, appended
+from node.service.operations.paging import ALL_TIME, appended
 from node.service.payments.holdings import Holdings
 from node.service.payments.view import LedgerView
 from node.service.product import Product, Setting
@@ -26,7 +26,7 @@ def _describe_biller(present: DocumentChanges, put: raft_pb2.PutDocument) -> Cha
 
 
 def _export(view: LedgerView, account: PersonalAccount) -> None:
-    for listed in appended(view.store, BILLS, str(account.account_number), EVER):
+    for listed in appended(view.store, BILLS, str(account.account_number), ALL_TIME):
         account.bills.append(Bills(view).with_paid(BILL.read_or_empty(view.store, listed.value).bill))
 
 

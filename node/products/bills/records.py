@@ -112,7 +112,7 @@ class Bills:
     def _billers_of(self, key: Key, customer: int) -> Iterator[int]:
         parties.require(key, RIGHT_READ)
         sees_all = parties.may_read(self._view, key, customer)
-        billers = (int(one.value) for one in paging.appended(self._store, BILLERS, str(customer), paging.EVER))
+        billers = (int(one.value) for one in paging.appended(self._store, BILLERS, str(customer), paging.ALL_TIME))
         return (one for one in billers if sees_all or parties.own_account(key, one))
 
     def _biller(self, account: int, currencies: set[str]) -> pb.Account | None:
@@ -129,12 +129,12 @@ class Bills:
         bills, count = await paging.page_of(self._bills(key, request, request.window), request.window)
         async for bill in paging.paced(bills):
             add_names(self._view, bill)
-            async for payment in paging.paced(self._payments(bill, paging.EVER)):
+            async for payment in paging.paced(self._payments(bill, paging.ALL_TIME)):
                 bill.paid_minor += self._paid_minor(payment)
         return pb.ListBillsResponse(bills=bills, **count)
 
     def with_paid(self, bill: pb.Bill) -> pb.Bill:
-        bill.paid_minor = sum(map(self._paid_minor, self._payments(bill, paging.EVER)))
+        bill.paid_minor = sum(map(self._paid_minor, self._payments(bill, paging.ALL_TIME)))
         return add_names(self._view, bill)
 
     def _paid_minor(self, payment: StoredPayment) -> int:
@@ -179,7 +179,7 @@ class Bills:
             named = request.account if request.account.number else Party(kind="paybill")
             paid = pb.ListEntriesRequest(account=named, window=window, kinds=[PAYMENT_KIND_PAY_BILL])
             return await list_entries(view, key, paid)
-        bill = next(filter(None, self._bills(key, request, paging.EVER)), None)
+        bill = next(filter(None, self._bills(key, request, paging.ALL_TIME)), None)
         if bill is None:
             raise RefusedError(REASON_NOT_FOUND, "reference", "no bill with this reference is visible to this API key")
         reader = bill.biller if parties.may_read(view, key, bill.biller.account_number) else bill.customer

@@ -85,7 +85,7 @@ class CustomerStates:
 
     def __init__(self, view: LedgerView) -> None:
         self.view, self.store = view, view.store
-        self.rows_at_hand: dict[int, list[int]] = {}  # rows that a caller has prefetched, by account
+        self.prefetched_rows: dict[int, list[int]] = {}  # rows that a caller has prefetched, by account
         self._settings = view.customer_settings
 
     def settings(self, currency: str) -> CustomerSettings:
@@ -217,7 +217,7 @@ class CustomerStates:
 
     def column(self, account: int, column: Column) -> int:
         """Return one column of the account's row, or 0 if `account` is 0."""
-        if row := self.rows_at_hand.get(account):
+        if row := self.prefetched_rows.get(account):
             return row[column]
         return int(self.store.columns.item(account, column)) if account else 0
 
@@ -235,7 +235,7 @@ def profile_of(states: CustomerStates, phone: Phone, as_of_ns: int) -> payments_
         waiting = states.registration(phone)
         language = waiting.customer.language if waiting is not None else ""
         return payments_pb2.Profile(as_of_ns=as_of_ns, standing=standing, language=language)
-    row = states.rows_at_hand.get(account) or view.store.columns[account].tolist()
+    row = states.prefetched_rows.get(account) or view.store.columns[account].tolist()
     kind = row[Column.KIND]
     return payments_pb2.Profile(
         has_account=True,
@@ -323,7 +323,7 @@ class DecisionLog:
         for number, command in enumerate(commands):
             command.request_id = command.request_id or keyed_hash(self._view.pin_key, seed, b"command %d" % number)
         subjects = {_subject(command) for command in commands} - {0}
-        if any(_subject(other) in subjects for other in self._admission.commands_on_their_way()):
+        if any(_subject(other) in subjects for other in self._admission.unapplied_commands()):
             raise self._guard.queue_full(
                 "pin", "another request about this customer is in progress; nothing was applied, so try again"
             )

@@ -19,7 +19,7 @@ from kibubu_client.country_clock import clock_of
 from node.ledger.columns import Column
 from node.ledger.tiers import NS
 from node.products.mandates.terms import first_due_date
-from node.service.operations.paging import EVER, appended
+from node.service.operations.paging import ALL_TIME, appended
 from node.service.operations.parties import own_account
 from node.service.operations.personal_data import add_names
 from node.service.operations.refusals import RefusedError
@@ -96,7 +96,7 @@ class ConsentStore:
 
     def ever_of(self, account: int) -> list[pb.PhoneConsent]:
         """Return every consent that the account was ever asked for, oldest first."""
-        lists = reversed([*appended(self.view.store, _OF_PHONE, account, EVER)])
+        lists = reversed([*appended(self.view.store, _OF_PHONE, account, ALL_TIME)])
         found = map(self.find, dict.fromkeys(one for listed in lists for one in listed.value.consent_ids))
         return [self.for_phone(stored) for stored in found if stored is not None]
 

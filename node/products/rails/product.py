@@ -83,7 +83,7 @@ PRODUCT = Product(
     },
     # The engine runs under every setting, so that pending payments still end after the operator has switched back.
     jobs={
-        JOB: lambda parts, *_: Job(parts.shared(OutgoingEngine).poll, POLL_S, looks_while_paused=True),
+        JOB: lambda parts, *_: Job(parts.shared(OutgoingEngine).poll, POLL_S, polls_while_paused=True),
         INCOMING_JOB: lambda parts, *_: Job(parts.shared(IncomingPayments).poll, INCOMING_POLL_S),
     },
     paused_by_restore={JOB: terms.RAILS.name},

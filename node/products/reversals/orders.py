@@ -166,7 +166,7 @@ class _Reversal:
         order = self._order(REVERSAL_BY_PAYER, BY_PAYER_MAX)
         if self._is_window_over():
             order = order.refused(PaymentStatus.REVERSAL_WINDOW_IS_OVER)
-        elif self._history.was_left_with_receiver(self._original):
+        elif self._history.has_failed_reversal(self._original):
             order = order.refused(PaymentStatus.ORIGINAL_IS_NOT_REVERSIBLE)
         if not payer_may_ask(self._original):
             order = order.refused(PaymentStatus.ORIGINAL_IS_NOT_REVERSIBLE)

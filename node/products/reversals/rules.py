@@ -246,7 +246,7 @@ class PaymentReturns:
         """List the customer's reversible payments and pending reversals, newest first, then the payments received."""
         account = self._view.parties.customer(currency, msisdn)
         transfers = list(self._transfers(account)) if account else []
-        undecided = (one for one in self._paid(account, transfers) if not self._past.was_left_with_receiver(one))
+        undecided = (one for one in self._paid(account, transfers) if not self._past.has_failed_reversal(one))
         own = self._listed(undecided, transfers, as_of_ns, self.described)
         if not with_received:
             return own

@@ -16,7 +16,7 @@ from node.products.standing_orders import orders, rules
 from node.products.standing_orders.terms import settings_now
 from node.service import sources
 from node.service.accounts.status import is_closed
-from node.service.operations.paging import EVER, appended
+from node.service.operations.paging import ALL_TIME, appended
 from node.service.operations.stored import Draft
 from node.service.payments.order import OK
 from node.service.payments.stages.intake import order_to_quote
@@ -59,7 +59,7 @@ class OrderStore:
 
     def ever_of(self, account: int) -> list[pb.StandingOrder]:
         """Return every order that the account has had, including those that its list has dropped."""
-        keys = {key for listed in appended(self._view.store, LIST, account, EVER) for key in listed.value.keys}
+        keys = {key for listed in appended(self._view.store, LIST, account, ALL_TIME) for key in listed.value.keys}
         orders = sorted((self.draft.read_or_empty(ORDER, key) for key in keys), key=lambda one: one.number)
         return [*map(self.shown, orders)]
 

@@ -43,7 +43,7 @@ from node.service.payments.screening import BlockedParties
 from node.service.payments.view import LedgerView
 from node.service.records.codecs import NUMBER_KEY, plain_json
 from node.service.records.record_type import RecordType
-from node.service.settings.key_ring import ON_ITS_WAY_S
+from node.service.settings.key_ring import SIGNING_DELAY_S_MAX
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 # A voucher locks after five wrong secrets. One account may use only three of those attempts, so that no single agent
@@ -98,7 +98,7 @@ def _secrets(view: LedgerView, voucher_id: int) -> list[str]:
     stored = view.store.lookup_payment(voucher_id) if len(ring.all) > 1 else None
     if stored is None:
         return [secret_of(ring.current, voucher_id)]
-    return [secret_of(ring.at(stored.timestamp_ns - ago_s * NS), voucher_id) for ago_s in (0, ON_ITS_WAY_S)]
+    return [secret_of(ring.at(stored.timestamp_ns - ago_s * NS), voucher_id) for ago_s in (0, SIGNING_DELAY_S_MAX)]
 
 
 def issue(view: LedgerView, request: Request) -> Order | PaymentStatus:

@@ -72,7 +72,7 @@ async def end_reservation(store: LedgerStore, admission: Admission, transfers: b
 async def _submit(store: LedgerStore, admission: Admission, ends: Records) -> Records:
     posted = _still_reserved(store, ends[ends["flags"] & TransferFlag.POST > 0])
     accounts = {int(one[side]) for one in posted for side in ("debit_account", "credit_account")}
-    check_not_frozen(store, sorted(accounts), admission.commands_on_their_way())
+    check_not_frozen(store, sorted(accounts), admission.unapplied_commands())
     return (await admission.submit(transfers=ends.tobytes())).replies
 
 

@@ -20,7 +20,7 @@ from node.storage.books.ledger_store import LedgerStore
 
 T = TypeVar("T")
 STEP_ITEMS = 16
-EVER = Window()  # a period without limits
+ALL_TIME = Window()  # a period without limits
 
 
 class Count(TypedDict):

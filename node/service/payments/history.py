@@ -263,7 +263,7 @@ class PaymentHistory:
             if stored is not None and int(stored.record["kind"]) == PaymentKind.REVERSAL:
                 yield stored
 
-    def was_left_with_receiver(self, original: StoredPayment) -> bool:
+    def has_failed_reversal(self, original: StoredPayment) -> bool:
         """Return whether a reversal of this payment was rejected by an operator or has expired."""
         return any(self.end(one) in GONE for one in self.reversals_of(original))
 

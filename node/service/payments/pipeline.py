@@ -30,7 +30,7 @@ from node.service.fraud.thresholds import Thresholds
 from node.service.limits import (
     PAYMENTS_IN_CALL_MAX,
     PAYMENTS_IN_SCORE_MAX,
-    PINS_LOOKED_AT,
+    PINS_SAMPLED,
     QUEUED_PAYMENTS_MAX,
     TAXED_PAYMENTS_IN_SCORE_MAX,
 )
@@ -380,9 +380,9 @@ class PaymentsHealth:
             return f"{REFUSED}, the queue is full with {QUEUED_PAYMENTS_MAX:,} payments"
         if len(unpriced) == len(currencies):
             return f"{REFUSED}, no tariff is in force: load one with `kibubu tariff load`"
-        if 2 * wrong_pins > PINS_LOOKED_AT:
+        if 2 * wrong_pins > PINS_SAMPLED:
             return (
-                f"{REFUSED} for the most part, {wrong_pins} of the last {PINS_LOOKED_AT} PINs were wrong: "
+                f"{REFUSED} for the most part, {wrong_pins} of the last {PINS_SAMPLED} PINs were wrong: "
                 "either somebody is guessing, or pin.key_file is not the key that the PINs were set with"
             )
         if unpriced:

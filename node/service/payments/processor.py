@@ -24,7 +24,7 @@ from node.payments.fast_path import PAYER
 from node.payments.kinds import KINDS
 from node.service import sources
 from node.service.fraud.client import SCORED_STEPS, InFlight
-from node.service.limits import PINS_LOOKED_AT
+from node.service.limits import PINS_SAMPLED
 from node.service.payments import waits
 from node.service.payments.calls import Result
 from node.service.payments.extensions import AllMerchantNotes
@@ -123,7 +123,7 @@ class PaymentProcessor:
         self.risk, self._reported = risk, view.cached(ReportedRecipients)
         self.merchant_notes = AllMerchantNotes(view.store)
         self.spans = Spans()
-        self.last_pins: deque[PinVerdict] = deque(maxlen=PINS_LOOKED_AT)
+        self.last_pins: deque[PinVerdict] = deque(maxlen=PINS_SAMPLED)
         self.pin_was_right = False  # One right PIN since the node started proves that its PIN key fits the ledger.
 
     async def run(

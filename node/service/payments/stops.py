@@ -39,7 +39,7 @@ from node.storage.books.ledger_store import LedgerStore, StoredPayment
 _Response = payments_pb2.StopPaymentResponse
 _NUMBERS = 900  # There are this many three-digit numbers.
 _LEFT_MS_MAX = (1 << 32) - 1
-LOOKED_AT_MAX = 100  # The most open reservations, and the most recent transfers, that are read for one payer.
+SCANNED_MAX = 100  # The most open reservations, and the most recent transfers, that are read for one payer.
 _log = logging.getLogger("kibubu.service")
 POLL_S = 0.2
 POSTS_IN_ENTRY_MAX = 500  # Each payment has at most eight legs.
@@ -139,7 +139,7 @@ class PaymentStops:
 
     def _ended_just_now(self, account: int, number: int) -> StoredPayment | None:
         """Find a recently ended send by its short number, for a stop that is a retry or comes too late."""
-        for transfer in self._store.statement(account, 0, LOOKED_AT_MAX):
+        for transfer in self._store.statement(account, 0, SCANNED_MAX):
             if int(transfer.record["code"]) in (TransferCode.STOP_END, TransferCode.PROVIDER_END):
                 payment_id = payment_id_of(transfer)
                 if number_of(payment_id) == number:
@@ -150,7 +150,7 @@ class PaymentStops:
         """Return the payer's stoppable sends, newest first."""
         found: list[StoredPayment] = []
         references = self._store.waiting_references((TransferCode.PRINCIPAL,), debit_account=account, timed=False)
-        for reference in references[: -LOOKED_AT_MAX - 1 : -1]:
+        for reference in references[: -SCANNED_MAX - 1 : -1]:
             transfer = self._store.transfer_at(reference)
             stored = self._history.payment(payment_id_of(transfer))
             if stored is not None and is_stoppable(stored):

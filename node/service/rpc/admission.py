@@ -131,7 +131,7 @@ class Admission:
         self._round_s = 0.0  # the average time from proposing an entry to applying it
         self._callers: deque[int] = deque([0], CROWD_ENTRIES)  # the number of active callers at each recent entry
         self._audit = AuditWriter(lambda: self.ready_term)
-        self.revocations = Revocations(self.commands_on_their_way)
+        self.revocations = Revocations(self.unapplied_commands)
         self.on_applied: Callable[[], None] = lambda: None  # called after each entry proposed here has been applied
 
     @property
@@ -152,7 +152,7 @@ class Admission:
             "commands": (self._queued_commands, QUEUED_COMMANDS_MAX),
         }
 
-    def on_their_way(self) -> list[tuple[Records, bool]]:
+    def unapplied_transfers(self) -> list[tuple[Records, bool]]:
         """Return the payment legs and scored transfers that are queued or proposed, but not yet applied.
 
         Each array comes with a flag that is true for payment legs. Anything submitted now follows them in the log.
@@ -164,7 +164,7 @@ class Admission:
             if item.payments or item.scored
         ]
 
-    def commands_on_their_way(self) -> list[raft_pb2.Command]:
+    def unapplied_commands(self) -> list[raft_pb2.Command]:
         """Return the commands that are queued or proposed, and whose outcome is not known yet."""
         return [command for item in chain(*self._proposed.values(), self._waiting) for command in item.commands]
 

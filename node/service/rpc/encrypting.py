@@ -94,8 +94,8 @@ class CommandEncryption:
 class _Encrypting:
     """The `Fields` that encrypt one submission, and collect its new keys."""
 
-    def __init__(self, store: LedgerReader, keys: LedgerKeys, on_their_way: WeakValueDictionary[bytes, NewKey]) -> None:
-        self._personal, self._keys, self._on_their_way = store.personal, keys, on_their_way
+    def __init__(self, store: LedgerReader, keys: LedgerKeys, unapplied: WeakValueDictionary[bytes, NewKey]) -> None:
+        self._personal, self._keys, self._unapplied = store.personal, keys, unapplied
         self.new_keys: dict[bytes, NewKey] = {}
 
     def key_id_of_account(self, account_number: int) -> bytes:
@@ -112,9 +112,9 @@ class _Encrypting:
     def encrypt(self, key_id: bytes, text: str) -> str:
         wrapped = self._personal.wrapped_key(key_id)
         if wrapped is None:
-            new = self._on_their_way.get(key_id) or NewKey(key_id)
+            new = self._unapplied.get(key_id) or NewKey(key_id)
             new.wrapped = self._keys.wrap(new.key)  # The master key may have been rotated since the key's first use.
-            self._on_their_way[key_id] = self.new_keys[key_id] = new
+            self._unapplied[key_id] = self.new_keys[key_id] = new
             return encrypt(key_id, new.key, text)
         key = self._keys.unwrap(wrapped)
         return encrypt(key_id, key, text) if key is not None else encrypted_text.pack(key_id)

@@ -22,7 +22,7 @@ from node.storage.books.ledger_store import LedgerStore
 
 PIN_KEY_FINGERPRINT = RecordType("pin_key", TEXT_KEY, TEXT)  # has a version for each key that has been in force
 KEY = "fingerprint"
-ON_ITS_WAY_S = 60  # something signed just before a rotation may reach the log this much later
+SIGNING_DELAY_S_MAX = 60  # something signed just before a rotation may reach the log this much later
 _NEVER_NS = 1 << 63
 _Made = TypeVar("_Made")
 
@@ -67,7 +67,7 @@ class KeyRing:
         ends_ns = {successor: _NEVER_NS}
         for key in reversed(formers):
             replaced_ns = self._begins_ns().get(successor, _NEVER_NS)
-            ends_ns[key] = min(ends_ns[successor], replaced_ns + (lifetime_s + ON_ITS_WAY_S) * NS)
+            ends_ns[key] = min(ends_ns[successor], replaced_ns + (lifetime_s + SIGNING_DELAY_S_MAX) * NS)
             successor = key
         return ends_ns
 

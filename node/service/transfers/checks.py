@@ -100,7 +100,9 @@ class ReservationOwnerCheck:
         known = references != 0
         self._refuse(transfers, refusals, ends[known], self._store.reserved_for(references[known]))
         made = {
-            pair for some, of_payments in self._admission.on_their_way() for pair in _reserved_in(some, of_payments)
+            pair
+            for some, of_payments in self._admission.unapplied_transfers()
+            for pair in _reserved_in(some, of_payments)
         }
         made.update(_reserved_in(transfers, of_payments=False))
         for at, low, high in zip(ends.tolist(), *named.T.tolist(), strict=True):
@@ -109,7 +111,7 @@ class ReservationOwnerCheck:
 
     def _refuse(self, transfers: Records, refusals: Statuses, ends: Int64s, reservations: Int64s) -> None:
         reserved_for, sides, store = reservations[:, 0], reservations[:, 1:], self._store
-        if frozen := legally_frozen(store, sides.ravel(), self._admission.commands_on_their_way()):
+        if frozen := legally_frozen(store, sides.ravel(), self._admission.unapplied_commands()):
             is_frozen = np.isin(sides, frozen)
             for at in np.flatnonzero(is_frozen.any(axis=1) & (transfers["flags"][ends] & TransferFlag.POST > 0)):
                 if not store.pending_end(store.references(_named(transfers[ends[at : at + 1]])).item()):  # or a retry

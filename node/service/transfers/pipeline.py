@@ -130,7 +130,7 @@ class TransferPipeline:
             return await self._create(packed)
         transfers = np.frombuffer(packed, TRANSFER)
         refusals, late = await self._ends.judge(transfers)
-        for at, status in legal_refusals(self.store, transfers, self.admission.commands_on_their_way):
+        for at, status in legal_refusals(self.store, transfers, self.admission.unapplied_commands):
             refusals[at] = refusals[at] or status
         if not refusals.any():
             return await self._create(packed, late)

@@ -13,7 +13,7 @@ from enum import IntEnum
 from pathlib import Path
 from typing import NamedTuple
 
-LOOK_EVERY_S = 0.5
+POLL_EVERY_S = 0.5
 MAP_GIB_DEFAULT = 64  # the first release's default, which its configuration files contain
 MAP_BYTES_MIN = 1 << 40
 _GIB, _MIB = 1 << 30, 1 << 20
@@ -78,7 +78,7 @@ class FreeSpaceMonitor:
     def __call__(self) -> SpaceLevel:
         now = self._monotonic()
         if now >= self._look_at:
-            self._look_at = now + LOOK_EVERY_S
+            self._look_at = now + POLL_EVERY_S
             self._look()
         return self.room
 

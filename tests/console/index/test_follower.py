@@ -24,7 +24,7 @@ NOW_NS = START_NS + 10**12
 @pytest.fixture
 async def books(tmp_path, monkeypatch):
     monkeypatch.setattr(follower, "RETRY_S", 0)
-    monkeypatch.setattr(follower, "LOOK_EVERY_S", 0)
+    monkeypatch.setattr(follower, "POLL_EVERY_S", 0)
     monkeypatch.setattr(servicer, "FEED_HEARTBEAT_S", 0.02)
     async with open_books(tmp_path) as made:
         yield made
@@ -175,7 +175,7 @@ async def test_consoles_that_keep_taking_the_lease_from_each_other_count_nothing
     books, postgres_place, monkeypatch
 ):
     monkeypatch.setattr(search_index, "INDEX_LEASE_S", 0.01)
-    monkeypatch.setattr(follower, "LOOK_EVERY_S", 0.2)
+    monkeypatch.setattr(follower, "POLL_EVERY_S", 0.2)
     with closing(SearchIndex(postgres_place, b"key")) as first, closing(SearchIndex(postgres_place, b"key")) as second:
         async with following(books, first), following(books, second):
             followers, number = set(), 0

@@ -16,7 +16,7 @@ from node.ledger.records import TRANSFER, TransferFlag
 from node.ledger.statuses import PaymentStatus, Status, TransferCode
 from node.payments.plan import Leg, pack_chain, pack_stop_end, stop_end_id
 from node.service.limits import STOPPABLE_SHOWN_MAX
-from node.service.payments.stops import LOOKED_AT_MAX, POSTS_IN_ENTRY_MAX, PaymentStops, StopWindowJob
+from node.service.payments.stops import POSTS_IN_ENTRY_MAX, SCANNED_MAX, PaymentStops, StopWindowJob
 from node.service.payments.stored import StoredPayments
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import OneNode
@@ -307,7 +307,7 @@ async def test_only_so_many_of_what_waits_are_looked_at(phones: Phones) -> None:
     await phones.send(1, amount_minor=100)
     legs = [
         Leg(phones.people["wanjiku"], phones.people["otieno"], 1, TransferCode.PRINCIPAL, 404, transfer_id=one)
-        for one in range(1 << 90, (1 << 90) + LOOKED_AT_MAX - 1)
+        for one in range(1 << 90, (1 << 90) + SCANNED_MAX - 1)
     ]
     await phones.reserve_by_hand(legs)
     assert len(PaymentStops(phones.leader.view).of_customer("KES", WANJIKU)) == 1

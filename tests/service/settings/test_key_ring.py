@@ -22,7 +22,7 @@ from node.service.api_keys.keys import TOKEN_LIFETIME_S, Keys
 from node.service.payments.view import LedgerView
 from node.service.settings.key_checks import KeyFile, PinKeyCheck
 from node.service.settings.key_files import KeyFileError
-from node.service.settings.key_ring import KEY, ON_ITS_WAY_S, PIN_KEY_FINGERPRINT
+from node.service.settings.key_ring import KEY, PIN_KEY_FINGERPRINT, SIGNING_DELAY_S_MAX
 from tests.service.api_keys import test_servicer as api_keys
 from tests.service.leader import Leader
 from tests.service.one_node import PIN_KEY, OneNode
@@ -151,7 +151,7 @@ async def test_a_voucher_keeps_its_secret_and_the_former_key_opens_no_later_one(
 async def test_a_quote_holds_and_the_former_key_seals_none_a_day_later(node: OneNode) -> None:
     bureau = Bureau(node)
     quote = bureau.quote().quote
-    bureau.leader.now_ns += (later_ns := (VALID_S_MAX + ON_ITS_WAY_S + 1) * NS)
+    bureau.leader.now_ns += (later_ns := (VALID_S_MAX + SIGNING_DELAY_S_MAX + 1) * NS)
     too_late = bureau.quote().quote
     bureau.leader.now_ns -= later_ns
     bring_into_force(node)
@@ -187,6 +187,6 @@ async def test_tokens_last_their_time_and_signing_secrets_until_they_are_changed
         assert (overlapping, changed in signing_keys(by_former_key, "duka")) == (secret, False)
         await office.put_till(None, "newcomer")
         assert signing_keys(view, "newcomer") != signing_keys(by_former_key, "newcomer")
-        office.passed_s = TOKEN_LIFETIME_S + ON_ITS_WAY_S + 1
+        office.passed_s = TOKEN_LIFETIME_S + SIGNING_DELAY_S_MAX + 1
         for keys, is_good in ((office.keys, True), (Keys(node.store, PIN_KEY, office.time_ns), False)):
             assert office.proves(token=keys.new_token(api_keys.KEY_ID, api_keys.SECRET)) is is_good

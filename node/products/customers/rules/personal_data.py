@@ -41,7 +41,7 @@ from node.service.accounts.identity import ID_KINDS, read_id_number
 from node.service.accounts.status import close_time_ns, is_closed
 from node.service.approvals.proposals import ProposalPolicy
 from node.service.approvals.summaries import Summary, account_text, money_text
-from node.service.operations.paging import EVER, appended
+from node.service.operations.paging import ALL_TIME, appended
 from node.service.operations.personal_data import refused_registration_id
 from node.service.payments.holdings import all_accounts
 from node.service.rpc.errors import InvalidRequestError
@@ -182,7 +182,7 @@ def _with_id(store: LedgerStore, currency: str, identity: Identity) -> dict[int,
 def _attempts(store: LedgerStore, currency: str, phone: str) -> list[Registration]:
     """Return a phone's registrations that opened no account, newest first."""
     newest: dict[bytes, Registration] = {}
-    for waiting in (version.value for version in appended(store, REGISTRATION, f"{currency}/{phone}", EVER)):
+    for waiting in (version.value for version in appended(store, REGISTRATION, f"{currency}/{phone}", ALL_TIME)):
         customer = waiting.customer
         if not customer.is_erased and not store.personal.account_opened_by(customer.registration_id):
             newest.setdefault(customer.registration_id, waiting)

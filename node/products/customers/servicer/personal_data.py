@@ -34,7 +34,7 @@ from node.service.accounts.customer_records import CUSTOMER, EXPORT, Customer
 from node.service.accounts.status import close_time_ns, is_closed
 from node.service.approvals.maker_checker import State
 from node.service.approvals.proposals import ProposalPolicy
-from node.service.operations.paging import EVER, appended
+from node.service.operations.paging import ALL_TIME, appended
 from node.service.payments import recent_payees
 from node.service.payments.holdings import DECLARED, all_accounts, holdings_of
 from node.service.product import ProductServicer
@@ -117,7 +117,7 @@ class PersonalDataServicer(ProductServicer, personal_data_pb2_grpc.PersonalDataS
             balance_minor=row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED],
             sub_accounts=all_accounts(store, account)[1:], holdings=holdings_of(view, account),
         )  # fmt: skip
-        versions = (version.value for version in appended(store, CUSTOMER, account, EVER))
+        versions = (version.value for version in appended(store, CUSTOMER, account, ALL_TIME))
         for customer in dict.fromkeys(one for one in versions if not one.is_erased):
             exported.registrations.append(_without_staff(customer))
             notes = NOTES.read_or_empty(store, customer.registration_id.hex())

@@ -292,7 +292,7 @@ class IncomingPayments:
                 else:
                     recovered, transfers = incoming.recovering(self._view, facts, review)
                     legs = np.frombuffer(transfers, TRANSFER)
-                    if transfers and not any(legal_refusals(self._store, legs, self._admission.commands_on_their_way)):
+                    if transfers and not any(legal_refusals(self._store, legs, self._admission.unapplied_commands)):
                         review, transaction.transfers = recovered, transfers
                         transaction.overwrite(incoming.RECOVERY, facts.incoming_id, review.chains[-1])
             transaction.put_if_changed(REVIEW, facts.incoming_id, review)

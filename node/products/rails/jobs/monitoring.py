@@ -25,7 +25,6 @@ from node.service.records.transaction import Transaction
 from node.storage.books.ledger_store import LedgerStore
 
 _PENDING = (OutgoingState.RESERVED, OutgoingState.SENDING, OutgoingState.ACCEPTED, OutgoingState.NEEDS_REVIEW)
-_BY_ACCOUNT = ["partner", "currency"]
 BALANCE_REFRESH_NS = 900 * 10**9  # An unchanged balance is written again only after this time.
 
 
@@ -41,17 +40,19 @@ class RailsMetrics(Collector):
             "kibubu_outgoing_oldest_seconds", "Age of the oldest pending outgoing payment", labels=["partner"]
         )
         prepaid = GaugeMetricFamily(
-            "kibubu_partner_prepaid_minor", "Prepaid balance with a partner, less what is reserved", labels=_BY_ACCOUNT
+            "kibubu_partner_prepaid_minor",
+            "Prepaid balance with a partner, less what is reserved",
+            labels=["partner", "currency"],
         )
         low = GaugeMetricFamily(
             "kibubu_partner_prepaid_low_minor",
             "Prepaid balance below which a partner needs a top-up",
-            labels=_BY_ACCOUNT,
+            labels=["partner", "currency"],
         )
         full = GaugeMetricFamily(
             "kibubu_partner_backlog_full",
             "1 while a partner's backlog causes new payments to be refused",
-            labels=_BY_ACCOUNT,
+            labels=["partner", "currency"],
         )
         incoming = GaugeMetricFamily(
             "kibubu_incoming_review_payments",

@@ -68,7 +68,7 @@ class Site:
 
 @pytest.fixture
 def site(books, records, monkeypatch):  # noqa: F811
-    monkeypatch.setattr(screening, "LOOK_EVERY_S", 0.01)
+    monkeypatch.setattr(screening, "POLL_EVERY_S", 0.01)
     return Site(books, records)
 
 

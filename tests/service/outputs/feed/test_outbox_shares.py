@@ -25,7 +25,7 @@ class Leader:
     def ask(self, caller: bytes, shard: Shard) -> None:
         shares, holders, now_s = self.shares, self.holders, self.now_s
         shares.hear(caller, shard.count, now_s)
-        if holders.get(shard) == caller and shares.is_one_too_many(caller, shard, holders, now_s):
+        if holders.get(shard) == caller and shares.holds_too_many(caller, shard, holders, now_s):
             holders[shard] = b""
         elif holders.get(shard) == caller or shares.may_take(caller, shard, holders, now_s, has_begun=False):
             holders[shard] = caller
