@@ -13,7 +13,7 @@ from node.service.statements.customer_statements import style_of
 ROOT = Path(__file__).parents[2]
 SHOWN = (
     "api_edge/**/*", "connectors/**/*", "console/**/*", "kibubu_shared/admin/**/*", "kibubu_shared/tables/*",
-    "node/payments/**/*",
+    "node/payments/**/*", "node/assembly.py", "node/business_wiring.py", "node/installed.py", "node/setting_digests.py",
     "node/service/**/*", "node/products/**/*", "node/outputs/**/*", "node/servicers/**/*", "node/jobs/**/*",
     "fraud/words.py", "ussd_edge/locale/*/*/console.po",
 )  # fmt: skip
