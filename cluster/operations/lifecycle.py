@@ -44,7 +44,7 @@ from ussd_edge.menu_config import check_menu
 
 HEALTHY_TIMEOUT_S = 180.0  # the first start compiles the kernels; later ones load them from the cache
 SEED_DEADLINE_S = 30.0
-HEALTHY_TIMEOUT_S = 10.0  # The cluster already works by then, so remaining problems are only reported.
+SETTLE_TIMEOUT_S = 10.0  # The cluster already works by then, so remaining problems are only reported.
 _LEDGER_FOLDERS = ("ledger", "snapshots")  # a restored ledger is in the second until its node starts
 
 
@@ -112,7 +112,7 @@ def up(
                 products.seed_qr_codes(caller, menu_of(layout).poster_keys())
                 products.seed_savings_and_orders(caller)
                 products.seed_overdraft(caller)
-        for problem in health.wait_for_healthy_nodes(layout, caller, HEALTHY_TIMEOUT_S):
+        for problem in health.wait_for_healthy_nodes(layout, caller, SETTLE_TIMEOUT_S):
             say(str(problem))
     _demand_roles_once_proved(layout, say)
 
