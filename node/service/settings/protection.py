@@ -1,4 +1,4 @@
-"""Reads the dated `protection` documents. node/protection.py defines their fields and defaults."""
+"""Reads the dated `protection` documents. node/protection_settings.py defines their fields."""
 
 from __future__ import annotations
 
