@@ -125,7 +125,7 @@ async def pay_shops(client: Client, shops: Sequence[Shop], payers: Payers, count
     return sum(await asyncio.gather(*(phone() for _ in range(PAYMENTS_AT_ONCE))))
 
 
-class _Http(asyncio.Protocol, ABC):
+class _HttpEnd(asyncio.Protocol, ABC):
     """One end of a keep-alive HTTP connection without pipelining."""
 
     _unread = b""
@@ -143,7 +143,7 @@ class _Http(asyncio.Protocol, ABC):
     def _on_message(self, message: bytes) -> None: ...
 
 
-class EdgeConnection(_Http):
+class EdgeConnection(_HttpEnd):
     _answer: asyncio.Future[bytes] | None = None
 
     async def ask(self, request: bytes) -> tuple[str, bytes]:
@@ -230,7 +230,7 @@ class Received:
             self.times_s.append(time.perf_counter())
 
 
-class _Receiver(_Http):
+class _Receiver(_HttpEnd):
     def __init__(self, note: Callable[[bytes], None], delay_s: float, stack: ExitStack) -> None:
         self._note, self._delay_s, self._stack = note, delay_s, stack
 
