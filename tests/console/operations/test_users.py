@@ -8,6 +8,7 @@ from contextlib import nullcontext
 import pytest
 from click.testing import CliRunner
 from kibubu.business.v1.keys_pb2 import RIGHT_READ, Key, KeyAccount
+from sqlalchemy.exc import OperationalError
 
 from cluster.commands.console import console as console_command
 from cluster.operations.credentials import invite_user as invite_by_command
@@ -166,3 +167,15 @@ def test_every_key_can_be_reached(office):
         put_key(office.bank.town.node, "duka", [office.bank.shop.account], holder=f"holder-{number}.")
     operations = office.user("wafula", "operations")
     assert len(set(re.findall(r"holder-\d+", operations.get("/keys") + operations.follow("after")))) == 51
+
+
+def test_half_of_a_code_is_shown_although_the_page_cannot_read_the_index(office, monkeypatch):
+    def unreadable(_):
+        raise OperationalError("SELECT", None, OSError("the disk has failed"))
+
+    maker = office.user("wafula", "operations")
+    maker.get("/users")
+    monkeypatch.setattr("console.index.queries.ledgers", unreadable)
+    maker.post("/users", name="baraka", role="finance")
+    assert maker.last.status_code >= 500
+    assert secret(maker)
