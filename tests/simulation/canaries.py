@@ -19,7 +19,7 @@ from node.consensus.engine import RaftEngine
 from node.consensus.interfaces import RaftLog as RaftLogSeam
 from node.consensus.leader import Leader
 from node.consensus.messages import Append, AppendReply, Vote
-from node.ledger import ruleset, tables, usage
+from node.ledger import ruleset, state, usage
 from node.ledger.state import LedgerState
 from node.ledger.tiers import Tiers
 from node.service.rpc.admission import Admission
@@ -268,7 +268,7 @@ PATCHES: dict[str, Patch] = {
     "checkpoint_without_pending": _patched(LedgerDb, "write", _write_without_pending),
     "checkpoint_without_a_row": _patched(LedgerDb, "write", _write_without_rows),
     "day_limits_not_judged": _patched(Tiers, "_rows", _rows_without_day_limits),
-    "held_is_another_content": _patched(tables, "is_same", _same_bytes),
+    "held_is_another_content": _patched(state, "is_same", _same_bytes),
     "snapshot_drops_suffix": _patched(RaftLog, "install", _install_without_suffix),
     "scrubber_never_looks": _patched(Scrubber, "_pass", lambda scrubber: iter(())),
     "older_running_copy_accepted": _patched(Member, "is_outdated", _only_lives_count),
