@@ -142,7 +142,7 @@ class Database:
         return next(iter(self.rows(query)), None)
 
     def required(self, query: sa.Executable) -> AnyRow:
-        """Return the row that a page is about. Raises RefusedError, with the status 404, if there is none."""
+        """Return the row that a page is about. Raises RefusedError, with the status 404, if it is missing."""
         if (row := self.first(query)) is None:
             raise not_found()
         return row

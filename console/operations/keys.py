@@ -55,7 +55,7 @@ def _listed(ctx: RequestContext) -> Response:
 
 
 def key_account_in_form(ctx: RequestContext) -> KeyAccount:
-    """Return the agent, till or paybill that staff have named in the form. Raises RefusedError if there is none."""
+    """Return the agent, till or paybill that staff have named in the form. Raises RefusedError if it is unknown."""
     outlet_in_form(ctx, kind := ctx.choice("kind", OUTLETS))
     return KeyAccount(kind=kind, number=ctx.text("number").replace(" ", ""), currency=ctx.currency.letters)
 

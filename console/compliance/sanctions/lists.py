@@ -1,4 +1,4 @@
-"""This module stores the sanctions lists, and the freezes and blocks that follow from confirmed matches.
+"""This module stores the sanctions lists, and the freezes and blocks that confirmed matches cause.
 
 An import replaces one list as a whole, or changes nothing. The worker enforces the freezes and blocks.
 """
