@@ -131,7 +131,7 @@ class LedgerState:
         self.pending_count = int(copy_pending(self.pending_keys, self.pending_rows, keys, rows, layout.ACTIVE))
         self.pending_keys, self.pending_rows = keys, rows
 
-    def _remember_expiry(self, fields: Int64s, keys: tuple[int, int]) -> None:
+    def _remember_expiry(self, fields: Int64s | list[int], keys: tuple[int, int]) -> None:
         """Add a pending transfer to the expiry heap.
 
         Posted and voided transfers are purged from the heap once they are the majority, which keeps its size close to
@@ -161,7 +161,7 @@ class LedgerState:
             for at in dict.fromkeys(due):
                 row = self.pending_rows[at]
                 kernel.expire_pending(rows.pool, rows.places, row, rows.marks, self._usage[0])
-                expired[int(row[layout.P_REF])] = _reservation(row)
+                expired[int(row[layout.P_REF])] = _reservation(row.tolist())
         return expired
 
     def _recall_pending(self, words: Int64s, history: History) -> None:
@@ -170,12 +170,12 @@ class LedgerState:
         The kernel needs them to report that such a transfer has ended, was refused or was never pending.
         """
         ends = (words[:, layout.W_CODE_FLAGS] & _ENDS << 16).nonzero()[0]
-        if not len(ends):
+        named = words[ends, 5:7].tolist() if len(ends) else ()
+        absent = [one for one in named if find_pending(self.pending_keys, self.pending_rows, *one) < 0]
+        if not absent:
             return
-        named = words[ends]
-        wanted = np.zeros_like(named)
-        wanted[:, 0], wanted[:, 1] = named[:, 5], named[:, 6]
-        refs = np.zeros(len(ends), dtype=np.int64)
+        wanted, refs = np.zeros((len(absent), TRANSFER_WORDS), np.int64), np.zeros(len(absent), np.int64)
+        wanted[:, :2] = absent
         if self.ids.find_ids(wanted, refs):
             history.find_ids(wanted, refs)
         for i in np.flatnonzero(refs):
@@ -323,13 +323,14 @@ class LedgerState:
         return same, firsts
 
     def _note_pending(self, batch: AppliedBatch, words: Int64s, pending_at: Int64s) -> None:
-        for i in (pending_at >= 0).nonzero()[0].tolist():
-            row = self.pending_rows[pending_at[i]]
-            if (int(words[i, layout.W_CODE_FLAGS]) >> 16) & _ENDS:
-                batch.ended.append((int(row[layout.P_REF]), int(row[layout.P_STATE])))
-                batch.released[int(row[layout.P_REF])] = _reservation(row)
+        if not len(offsets := (pending_at >= 0).nonzero()[0]):
+            return
+        for row, transfer in zip(self.pending_rows[pending_at[offsets]].tolist(), words[offsets].tolist(), strict=True):
+            if transfer[layout.W_CODE_FLAGS] >> 16 & _ENDS:
+                batch.ended.append((row[layout.P_REF], row[layout.P_STATE]))
+                batch.released[row[layout.P_REF]] = _reservation(row)
             elif row[layout.P_EXPIRES_NS]:
-                self._remember_expiry(row, (int(words[i, 0]), int(words[i, 1])))
+                self._remember_expiry(row, (transfer[0], transfer[1]))
 
     def _keep_hash(self) -> None:
         self.hashes[self.position] = self.state_hash()
@@ -361,12 +362,10 @@ def verdicts_of(entry: Entry) -> tuple[Int64s, Int64s]:
     return signers, entry.payments["pin_verdict"].astype(np.int64)
 
 
-def _reservation(row: Int64s) -> Reservation:
+def _reservation(row: list[int]) -> Reservation:
     """Return the `Reservation` in a row of the pending table."""
-    debit, credit, amount_minor, ledger = row[
-        [layout.P_DEBIT, layout.P_CREDIT, layout.P_AMOUNT, layout.P_LEDGER]
-    ].tolist()
-    return Reservation(debit, credit, amount_minor, (ledger >> 32) - 1)
+    ledger = (row[layout.P_LEDGER] >> 32) - 1
+    return Reservation(row[layout.P_DEBIT], row[layout.P_CREDIT], row[layout.P_AMOUNT], ledger)
 
 
 def words_of(transfers: Records) -> Int64s:
