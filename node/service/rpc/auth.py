@@ -55,6 +55,7 @@ STREAMED: Mapping[str, str] = {
     _STREAMS + "ReportAttempts": "/kibubu.business.v1.CourierService/ReportAttempts",
     _STREAMS + "ClaimPayments": "/kibubu.rails.v1.ConnectorService/ClaimPayments",
     _STREAMS + "ReportOutcomes": "/kibubu.rails.v1.ConnectorService/ReportOutcomes",
+    _STREAMS + "RequestQueries": "/kibubu.rails.v1.ConnectorService/RequestQueries",
 }
 
 

@@ -79,6 +79,11 @@ class StreamsServiceStub:
                 request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ReportOutcomesRequest.SerializeToString,
                 response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ReportOutcomesResponse.FromString,
                 _registered_method=True)
+        self.RequestQueries = channel.stream_stream(
+                '/kibubu.streams.v1.StreamsService/RequestQueries',
+                request_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.RequestQueriesRequest.SerializeToString,
+                response_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.RequestQueriesResponse.FromString,
+                _registered_method=True)
 
 
 class StreamsServiceServicer:
@@ -139,6 +144,13 @@ class StreamsServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def RequestQueries(self, request_iterator, context):
+        """See kibubu.rails.v1.ConnectorService.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_StreamsServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -176,6 +188,11 @@ def add_StreamsServiceServicer_to_server(servicer, server):
                     servicer.ReportOutcomes,
                     request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ReportOutcomesRequest.FromString,
                     response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.ReportOutcomesResponse.SerializeToString,
+            ),
+            'RequestQueries': grpc.stream_stream_rpc_method_handler(
+                    servicer.RequestQueries,
+                    request_deserializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.RequestQueriesRequest.FromString,
+                    response_serializer=kibubu_dot_rails_dot_v1_dot_rails__pb2.RequestQueriesResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -373,6 +390,33 @@ class StreamsService:
             '/kibubu.streams.v1.StreamsService/ReportOutcomes',
             kibubu_dot_rails_dot_v1_dot_rails__pb2.ReportOutcomesRequest.SerializeToString,
             kibubu_dot_rails_dot_v1_dot_rails__pb2.ReportOutcomesResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RequestQueries(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/kibubu.streams.v1.StreamsService/RequestQueries',
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.RequestQueriesRequest.SerializeToString,
+            kibubu_dot_rails_dot_v1_dot_rails__pb2.RequestQueriesResponse.FromString,
             options,
             channel_credentials,
             insecure,

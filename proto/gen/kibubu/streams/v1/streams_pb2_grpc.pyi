@@ -57,6 +57,8 @@ class StreamsServiceStub:
     """See kibubu.rails.v1.ConnectorService."""
     ReportOutcomes: _grpc.StreamStreamMultiCallable[_rails_pb2.ReportOutcomesRequest, _rails_pb2.ReportOutcomesResponse]
     """See kibubu.rails.v1.ConnectorService."""
+    RequestQueries: _grpc.StreamStreamMultiCallable[_rails_pb2.RequestQueriesRequest, _rails_pb2.RequestQueriesResponse]
+    """See kibubu.rails.v1.ConnectorService."""
 
 @_typing.type_check_only
 class StreamsServiceAsyncStub(StreamsServiceStub):
@@ -82,6 +84,8 @@ class StreamsServiceAsyncStub(StreamsServiceStub):
     ClaimPayments: _aio.StreamStreamMultiCallable[_rails_pb2.ClaimPaymentsRequest, _rails_pb2.ClaimPaymentsResponse]  # type: ignore[assignment]
     """See kibubu.rails.v1.ConnectorService."""
     ReportOutcomes: _aio.StreamStreamMultiCallable[_rails_pb2.ReportOutcomesRequest, _rails_pb2.ReportOutcomesResponse]  # type: ignore[assignment]
+    """See kibubu.rails.v1.ConnectorService."""
+    RequestQueries: _aio.StreamStreamMultiCallable[_rails_pb2.RequestQueriesRequest, _rails_pb2.RequestQueriesResponse]  # type: ignore[assignment]
     """See kibubu.rails.v1.ConnectorService."""
 
 class StreamsServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -147,6 +151,14 @@ class StreamsServiceServicer(metaclass=_abc_1.ABCMeta):
         request_iterator: _MaybeAsyncIterator[_rails_pb2.ReportOutcomesRequest],
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_rails_pb2.ReportOutcomesResponse], _abc.AsyncIterator[_rails_pb2.ReportOutcomesResponse]]:
+        """See kibubu.rails.v1.ConnectorService."""
+
+    @_abc_1.abstractmethod
+    def RequestQueries(
+        self,
+        request_iterator: _MaybeAsyncIterator[_rails_pb2.RequestQueriesRequest],
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_rails_pb2.RequestQueriesResponse], _abc.AsyncIterator[_rails_pb2.RequestQueriesResponse]]:
         """See kibubu.rails.v1.ConnectorService."""
 
 def add_StreamsServiceServicer_to_server(servicer: StreamsServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
