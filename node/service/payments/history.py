@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from base64 import b85decode, b85encode
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Any, NamedTuple
 
 from node.ledger import layout
@@ -94,6 +95,19 @@ def original_of(store: LedgerStore, reference: Any) -> bytes:
     raw = reference_as_id(reference)
     stored = store.lookup_payment(int.from_bytes(raw, "big")) if raw else None
     return asked_id(stored.record).to_bytes(16, "big") if stored is not None else raw
+
+
+def end_id(payment_id: int, attempt: int, leg: int = 0) -> int:
+    return derived_id(payment_id, "end", LEGS_MAX * attempt + leg)
+
+
+def legs_that_end(
+    payment_id: int, attempt: int, leg_ids: Sequence[int], narrative: bytes, end: TransferFlag, code: TransferCode
+) -> list[Leg]:
+    return [
+        Leg(0, 0, 0, code, 0, ends=reserved, end=end, narrative=narrative, transfer_id=end_id(payment_id, attempt, leg))
+        for leg, reserved in enumerate(leg_ids)
+    ]
 
 
 class PaymentHistory:
@@ -202,17 +216,11 @@ class PaymentHistory:
 
     def ending_legs(self, stored: StoredPayment, narrative: bytes, end: TransferFlag, code: TransferCode) -> list[Leg]:
         """Return the legs that post or void a payment's whole reservation. The ledger ends it only once."""
-        return self.legs_that_end(id_of(stored), leg_ids_of(stored), narrative, end, code)
+        payment_id = id_of(stored)
+        return legs_that_end(payment_id, self.end_attempt(payment_id), leg_ids_of(stored), narrative, end, code)
 
-    def legs_that_end(
-        self, payment_id: int, leg_ids: Sequence[int], narrative: bytes, end: TransferFlag, code: TransferCode
-    ) -> list[Leg]:
-        tries = self.tries(lambda number: derived_id(payment_id, "end", LEGS_MAX * number))
-        return [
-            Leg(0, 0, 0, code, 0, ends=reserved, end=end, narrative=narrative,
-                transfer_id=derived_id(payment_id, "end", LEGS_MAX * tries + leg))
-            for leg, reserved in enumerate(leg_ids)
-        ]  # fmt: skip
+    def end_attempt(self, payment_id: int) -> int:
+        return self.tries(partial(end_id, payment_id))
 
     def end_narrative(self, stored: StoredPayment) -> bytes:
         """Return the narrative that `ending_legs` gave the end of a reservation, or else empty bytes."""
@@ -222,8 +230,7 @@ class PaymentHistory:
     def ending(self, stored: StoredPayment) -> StoredTransfer | None:
         """Return the first of the `ending_legs` that ended this payment's reservation, if any did."""
         payment_id = id_of(stored)
-        tries = self.tries(lambda number: derived_id(payment_id, "end", LEGS_MAX * number))
-        return self._store.lookup_transfer(derived_id(payment_id, "end", LEGS_MAX * tries))
+        return self._store.lookup_transfer(end_id(payment_id, self.end_attempt(payment_id)))
 
     def ended_receipt(self, end: Records) -> str:
         """Return the receipt of the payment whose reservation this post or void ends."""

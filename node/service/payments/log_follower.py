@@ -9,10 +9,13 @@ import asyncio
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Any, NamedTuple
 
+import numpy as np
+
 from node.ledger.records import OFFSET_BITS, Records
 from node.service.payments import waits
 from node.storage.batch_codec import OpenBatch, open_batch
 from node.storage.books.ledger_store import LedgerStore
+from node.storage.books.selections import ranges
 
 ENTRIES_IN_READ_MAX = 1_000
 OLDER_PAYMENTS_MAX = 5_000  # A read of earlier reservations ends with the entry that reaches this many.
@@ -26,7 +29,11 @@ class Reserved(NamedTuple):
     timestamp_ns: int
     record: Any
     payment_reference: int
-    has_wait: bool
+    legs: Records
+
+    @property
+    def has_wait(self) -> bool:
+        return bool(self.legs["reference"].item(0) >> 32 == waits.MARK)
 
     @property
     def payment_id(self) -> int:
@@ -95,10 +102,12 @@ class LogFollower:
         if not len(payments):
             return
         offsets, base = self._wanted(payments).nonzero()[0], batch.position << OFFSET_BITS
-        marks = opened.entry.transfers["reference"]
-        for offset, record in zip(offsets.tolist(), payments[offsets], strict=True):
-            leg = int(record["first_transfer"])
-            if int(record["legs"]) and not int(batch.outcomes[leg, 0]) & 0xFFFFFFFF:  # Neither refused nor a retry.
-                yield Reserved(
-                    base | leg, batch.timestamp_ns, record, base | offset, marks.item(leg) >> 32 == waits.MARK
-                )
+        if not len(offsets):
+            return
+        records, end = payments.take(offsets), 0
+        firsts, counts = records["first_transfer"].astype(np.int64), records["legs"].astype(np.int64)
+        legs = opened.entry.transfers.take(ranges(firsts, counts))
+        for offset, record, leg, count in zip(offsets.tolist(), records, firsts.tolist(), counts.tolist(), strict=True):
+            end += count
+            if count and not batch.outcomes.item(leg, 0) & 0xFFFFFFFF:  # Neither refused nor a retry.
+                yield Reserved(base | leg, batch.timestamp_ns, record, base | offset, legs[end - count : end])

@@ -6,11 +6,12 @@ A `Writer` runs many callers' changes to a set of records through one transactio
 from __future__ import annotations
 
 import asyncio
+import struct
 import sys
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import accumulate, pairwise
+from itertools import accumulate, count, pairwise, repeat
 from typing import Any, Generic, TypeVar
 
 from kibubu.raft.v1 import raft_pb2
@@ -26,6 +27,7 @@ from node.service.rpc.errors import NotAppliedError, UnknownOutcomeError
 from node.storage.books.ledger_reader import LedgerReader
 
 T = TypeVar("T", bound="Transaction")
+_REQUEST_ID = struct.Struct(">Q6sH")
 _Name = tuple[str, str]  # of the record type, and the stored key
 _Version = tuple[int, bytes | None]  # the number and the body; (0, None) if the record does not exist
 
@@ -92,18 +94,14 @@ class Transaction:
             del self._writes[savepoint:]
             self._written = {name for name, _, version, _ in self._writes if version > 0}
 
-    def commands(self) -> list[raft_pb2.Command]:
-        """Return the commands of the log entry.
-
-        A transaction is never applied twice, so its request IDs only have to be new. IDs that begin with the time lie
-        together on disk, whereas each random ID would make a checkpoint write another page.
-        """
-        id_prefix = self.now_ns.to_bytes(8, "big") + sources.random_bytes(6)
+    def commands(self, ids: Iterator[bytes] | None = None) -> list[raft_pb2.Command]:
+        """Return the commands of the log entry. Transactions that are logged together can share their `ids`."""
+        ids = ids or _request_ids(self.now_ns)
         bodies = {(name, version): body for name, _, version, body in self._writes}
         commands = list[raft_pb2.Command]()
         for ((kind, key), version), body in bodies.items():
             command = put_command(kind, key, body, self._author, version - 1 if version > 0 else None)
-            command.request_id = id_prefix + len(commands).to_bytes(2, "big")
+            command.request_id = next(ids)
             commands.append(command)
         return commands
 
@@ -138,19 +136,29 @@ class Transaction:
         self.size_bytes += len(body) + self.COMMAND_BYTES
 
 
+def _request_ids(now_ns: int) -> Iterator[bytes]:
+    """Return consecutive request IDs.
+
+    A transaction is never applied twice, so its request IDs only have to be new. IDs that begin with the time lie
+    together on disk, whereas each random ID would make a checkpoint write another page.
+    """
+    return map(_REQUEST_ID.pack, repeat(now_ns), repeat(sources.random_bytes(6)), count())
+
+
 async def submit_each(
     admission: Admission, transactions: Sequence[Transaction], *, wait_s: float | None = None, term: int | None = None
 ) -> tuple[list[bool], Applied]:
     """Log independent transactions in one entry. Return whether each was accepted, and the ledger's results."""
     commands, groups = list[raft_pb2.Command](), []
+    ids = _request_ids(transactions[0].now_ns) if transactions else None
     for one in transactions:
-        commands += (own := one.commands())
+        commands += (own := one.commands(ids))
         if one.transfers and not own:
             raise ValueError("a transaction with transfers must write a record")
         groups.append((len(own), len(one.transfers) // TRANSFER.itemsize))
     transfers = b"".join([one.transfers for one in transactions])
     applied = await admission.submit(commands=commands, transfers=transfers, groups=groups, wait_s=wait_s, term=term)
-    statuses, ends = [one.status for one in applied.commands], accumulate([count for count, _ in groups], initial=0)
+    statuses, ends = [one.status for one in applied.commands], accumulate([size for size, _ in groups], initial=0)
     return [not any(statuses[first:end]) for first, end in pairwise(ends)], applied
 
 

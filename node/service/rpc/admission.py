@@ -296,7 +296,7 @@ class Admission:
                 command_bytes -= item.command_bytes
                 continue
             items.append(item)
-            if item.groups and item.transfers:
+            if item.groups and item.transfers and self._waiting:
                 deferred.update(item.records)
             scoring = scoring or item.scoring
             if item.chain_is_open:

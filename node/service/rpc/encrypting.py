@@ -69,7 +69,11 @@ class CommandEncryption:
                 )
             return commands, []
         fields = _Encrypting(self._store, keys, self._new_keys)
-        return [self._one(fields, command) for command in commands], list(fields.new_keys.values())
+        logged = [
+            command if (kind := command.put_document.kind) and kind not in CONVERTERS else self._one(fields, command)
+            for command in commands
+        ]
+        return logged, list(fields.new_keys.values())
 
     def _one(self, fields: _Encrypting, command: raft_pb2.Command) -> raft_pb2.Command:
         is_erasure = command.HasField("erase_account")

@@ -36,7 +36,7 @@ from node.payments.receipts import POSITIONS, ParsedReceipt, Receipts
 from node.storage.batch_codec import OpenBatch, chain_hash_of, decode_batch, first_seen_in, open_batch
 from node.storage.books.ledger_db import LedgerDb
 from node.storage.books.long_readers import GrowthGuard
-from node.storage.books.memtable import Memtable, id_key
+from node.storage.books.memtable import Memtable, id_key, id_words
 from node.storage.books.payments_made import PRINCIPALS, Batches, PaymentMade, Step, payments_made, steps_in
 from node.storage.books.personal_data import CONVERTERS, PersonalData
 from node.storage.books.replies import StoredPayment, StoredTransfer, is_applied, stored_payment, stored_transfer
@@ -147,7 +147,7 @@ class LedgerReader:
     def pending_end(self, reference: int) -> int:
         for memtable in self._memtables():
             state = memtable.ended.get(reference, 0)
-            if state:
+            if state or reference >> OFFSET_BITS in memtable.batches:  # Older data cannot hold its end.
                 return state
         return self._db.ended(reference)
 
@@ -215,7 +215,7 @@ class LedgerReader:
 
     def document(self, kind: str, key: str) -> Document | None:
         stored = self.stored_document(kind, key)
-        return self.personal.document(stored) if stored is not None else None
+        return self.personal.document(stored) if stored is not None and kind in CONVERTERS else stored
 
     def stored_document(self, kind: str, key: str) -> Document | None:
         versions = self._active.documents.get((kind, key))  # same order as `_memtables`, at a third of its cost
@@ -281,6 +281,10 @@ class LedgerReader:
             if self._active.ids.find_ids(words, out):
                 self.find_ids(words, out)
         return out
+
+    def are_used(self, numbers: Sequence[int]) -> list[bool]:
+        """Return whether each transfer ID is taken, which costs little more than one `lookup_transfer`."""
+        return [*map(bool, self.references(id_words(map(id_key, numbers))).tolist())] if numbers else []
 
     def lookup_transfer(self, number: int) -> StoredTransfer | None:
         low, high = split_id(number)

@@ -30,7 +30,7 @@ from node.service import sources
 from node.service.accounts import status
 from node.service.approvals.proposals import PROPOSAL
 from node.service.payments import screening, waits
-from node.service.payments.log_follower import LogFollower
+from node.service.payments.log_follower import LogFollower, Reserved
 from node.service.payments.screening import BlockedParties
 from node.service.payments.stops import PartnerStops
 from node.service.product import NodeParts
@@ -51,7 +51,8 @@ _NOT_SENT = "not sent: no connector took it in time"
 _STOPPED = "not sent: one of its accounts is frozen"  # also for a blocked party, because other staff read it
 _FROZEN, _FLAGS = int(AccountFlag.FROZEN), int(Column.FLAGS)
 _PROPOSAL_MARK, _REPORT_MARK = PROPOSAL.wire_name, waiting.REPORTED.encode()
-_Pending = tuple[int, int]  # a payment's ID, and its log reference or 0
+_OPEN_OUTCOMES = (pb.OUTCOME_UNKNOWN, pb.OUTCOME_ACCEPTED)
+_Pending = Reserved | int  # a payment as the log shows it, or its ID
 
 
 def _stopped(progress: outgoing.Progress) -> outgoing.Progress:
@@ -117,13 +118,13 @@ class OutgoingEngine:
 
     async def _read_news(self) -> None:
         """Add pending payments to the schedule in slices, because a new leader may find a long backlog."""
-        news = [(one.payment_id, one.payment_reference) for one in await self._follower.poll()]
+        news: list[_Pending] = [*await self._follower.poll()]
         if not self._has_read_follow_ups:  # After the follower has started, so that it sees any later decision.
             self._has_read_follow_ups = True
-            news += [(one, 0) for one in await asyncio.to_thread(self._open_follow_ups)]
+            news += await asyncio.to_thread(self._open_follow_ups)
             self._doubts = await asyncio.to_thread(outgoing.recent_doubts, self._view)
-            news += [(one, 0) for one in self._doubts]
-        news, self._decided = news + [(one, 0) for one in self._decided], []
+            news += self._doubts
+        news, self._decided = [*news, *self._decided], []
         if self._unread and sources.monotonic() >= self._retry_at:
             news, self._unread = news + self._unread, []
         for first in range(0, len(news), BATCH_MAX):
@@ -134,18 +135,22 @@ class OutgoingEngine:
 
     def _add(self, news: Sequence[_Pending]) -> None:
         view, store, now_ns = self._view, self._store, self._view.time_ns()
-        for number, reference in news:
+        for one in news:
             try:
-                stored = store.payment_at(reference) if reference else None
-                payment = outgoing.find_outgoing(view, number) if stored is None else outgoing.outgoing_of(view, stored)
+                if isinstance(one, int):
+                    payment = outgoing.find_outgoing(view, one)
+                else:
+                    payment = outgoing.outgoing_from(
+                        view, one.record, one.legs, one.payment_reference, one.timestamp_ns
+                    )
                 if payment is not None:
                     self.schedule.update(standing := outgoing.standing_of(store, payment), now_ns)
-                    if number in self._doubts:
-                        self.schedule.request_query(standing, now_ns, self._doubts.pop(number))
+                    if payment.payment_id in self._doubts:
+                        self.schedule.request_query(standing, now_ns, self._doubts.pop(payment.payment_id))
             except Exception as error:
-                self._job.set_aside(f"payment {number:032x}", error)
+                self._job.set_aside(f"payment {one if isinstance(one, int) else one.payment_id:032x}", error)
                 self._retry_at = self._retry_at if self._unread else sources.monotonic() + SET_ASIDE_S
-                self._unread.append((number, reference))
+                self._unread.append(one)
 
     def _note_commands(self, commands: bytes) -> None:
         """Note the payments that staff or a fraud report have decided. The queue can be too long to read again."""
@@ -218,15 +223,14 @@ class OutgoingEngine:
         if restore:
             senders = [one for one in senders if not self._awaits_statement(one.partner)]
         unsent = [one for each in senders for one in self.schedule.take_sends(each.partner, each.sends_max)]
-
-        intended: list[Standing] = []
+        intended, stopped = list[Standing](), self._stopped_among(unsent)
 
         def intend(transaction: Transaction, payment: Outgoing) -> None:
             if not (standing := self._read(transaction, payment)).may_be_sent:
                 return
             if restore and settling.stop_repeat(self._view, transaction, standing):
                 return
-            if self._is_stopped(payment):
+            if payment.payment_id in stopped:
                 transaction.put(PROGRESS, payment.key, _stopped(standing.progress))
             else:
                 sending = replace(standing.progress, state=OutgoingState.SENDING, send_time_ns=transaction.now_ns)
@@ -240,10 +244,10 @@ class OutgoingEngine:
         written, _ = await self._write(_CONNECTOR, unsent, intend)
         written &= {one.payment.payment_id for one in intended}
         # A freeze that was on its way into the log has been applied by now.
-        while late := [one for one in unsent if one.payment_id in written and self._is_stopped(one)]:
-            written -= {one.payment_id for one in late}
+        while late := self._stopped_among([one for one in unsent if one.payment_id in written]):
+            written -= late.keys()
             with suppress(ServiceError):  # They then stay reserved, like any payment whose claim was lost.
-                await self._write(_NODE, late, withdraw)
+                await self._write(_NODE, [*late.values()], withdraw)
         now_ns = self._view.time_ns()
         queries = [one for c in capacities for one in self.schedule.lease_queries(c.partner, c.queries_max, now_ns)]
         return [one for one in intended if one.payment.payment_id in written], queries
@@ -259,10 +263,17 @@ class OutgoingEngine:
                 self._reconciled.add((restore, currency, partner))
         return False
 
-    def _is_stopped(self, payment: Outgoing) -> bool:
-        column = self._store.columns.item
-        if (column(payment.payer_account, _FLAGS) | column(payment.partner_account, _FLAGS)) & _FROZEN:
-            return True
+    def _stopped_among(self, payments: Sequence[Outgoing]) -> dict[int, Outgoing]:
+        """Return the payments that a freeze or a block stops, by ID."""
+        accounts = [*{number for one in payments for number in (one.payer_account, one.partner_account)}]
+        frozen = set(compress(accounts, self._store.columns[accounts, _FLAGS] & _FROZEN)) if accounts else set()
+        return {
+            one.payment_id: one
+            for one in payments
+            if one.payer_account in frozen or one.partner_account in frozen or self._is_blocked(one)
+        }
+
+    def _is_blocked(self, payment: Outgoing) -> bool:
         if payment.wait_s and status.is_blocked(self._store, payment.payer_account):
             return True
         if payment.destination is None:
@@ -285,10 +296,16 @@ class OutgoingEngine:
         # Callers need the state after booking. An entry that has left the schedule still has it, which saves a read.
         entries = {number: self.schedule.entries[number] for number in payments if number in self.schedule.entries}
         with_booking = self._store.rules >= ATOMIC_GROUPS
+        answered = {number for number, own in of_payment.items() for one in own if one.outcome not in _OPEN_OUTCOMES}
+        untried = booking.untried(self._store, [payments[number] for number in answered])
 
         def record(transaction: Transaction, payment: Outgoing) -> None:
             for report in of_payment[payment.payment_id]:
-                self._record(transaction, payment, report, with_booking=with_booking)
+                if (final := self._record(transaction, payment, report)) is not None and with_booking:
+                    is_untried = payment.payment_id in untried
+                    transaction.transfers = booking.pack_end(self._view, payment, final, is_untried=is_untried)
+                    booking.keep_tokens(transaction, payment, final.tokens, final.units)
+                    outgoing.keep_reference(transaction, payment, final)
 
         # A follow-up is written only after the final state, so several reports on one payment need another pass.
         has_repeats = len(payments) < len(found) - found.count(None)
@@ -300,9 +317,9 @@ class OutgoingEngine:
             with_booking = False
         else:
             raise UnknownOutcomeError("other writes changed these payments at the same time; report them again")
-        answered = {one.payment_id for one in reports if one.outcome not in (pb.OUTCOME_UNKNOWN, pb.OUTCOME_ACCEPTED)}
+        now_ns = self._view.time_ns()
         for number in payments:
-            self.schedule.end_lease(number, self._view.time_ns(), is_answered=number.to_bytes(16, "big") in answered)
+            self.schedule.end_lease(number, now_ns, is_answered=number in answered)
         left = {number: self.schedule.entries[number] for number in payments if number in self.schedule.entries}
         self._refresh(one.standing.payment for one in left.values() if not one.standing.is_pending)
         await self._book()
@@ -316,25 +333,22 @@ class OutgoingEngine:
             return None
         return payment
 
-    def _record(self, transaction: Transaction, payment: Outgoing, report: pb.Report, *, with_booking: bool) -> None:
-        """Write what a report changes. `with_booking` adds the transfers and tokens of a final state."""
+    def _record(self, transaction: Transaction, payment: Outgoing, report: pb.Report) -> outgoing.Progress | None:
+        """Write what a report changes. If the report ends the payment, return its final state."""
         progress = transaction.read(PROGRESS, payment.key) or outgoing.Progress(payment_id=f"{payment.payment_id:032x}")
         if self._store.generation.position and payment.kind == PaymentKind.SEND_TO_WALLET:
             # The connector reports the transfer ID first, and sends only if the payment stays in its state.
             is_unsent = report.outcome == pb.OUTCOME_UNKNOWN and not (progress.provider_reference or progress.is_final)
             reference = report.provider_reference if is_unsent else ""
             if reference and settling.stop_repeat(self._view, transaction, self._read(transaction, payment), reference):
-                return
+                return None
             if settling.is_stopped_repeat(progress) and report.detail.startswith("not sent:"):
-                return  # This says nothing about the transfer before the restore.
+                return None  # This says nothing about the transfer before the restore.
         if not progress.is_final:
             progress = outgoing.after_report(payment, progress, report)
             transaction.put_if_changed(PROGRESS, payment.key, progress)
-            if with_booking and progress.is_final:
-                transaction.transfers = booking.pack_end(self._view, payment, progress)
-                booking.keep_tokens(transaction, payment, progress.tokens, progress.units)
-                outgoing.keep_reference(transaction, payment, progress)
-        elif PROGRESS.read(self._store, payment.key) == progress:
+            return progress if progress.is_final else None
+        if PROGRESS.read(self._store, payment.key) == progress:
             if report.provider_reference and not progress.provider_reference:  # Staff decided before any answer came.
                 named = replace(progress, provider_reference=outgoing.provider_reference_of(report.provider_reference))
                 transaction.put_if_changed(PROGRESS, payment.key, named)
@@ -346,6 +360,7 @@ class OutgoingEngine:
                 units = outgoing.printable(report.units, outgoing.UNITS_LENGTH_MAX)
                 tokens = progress.tokens or outgoing.tokens_of(report)
                 booking.keep_tokens(transaction, payment, tokens, progress.units or units)
+        return None
 
     async def request_queries(self, requests: Sequence[pb.QueryRequest]) -> int:
         """Make the payments due for a query, and return how many were found."""

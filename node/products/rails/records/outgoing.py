@@ -11,12 +11,14 @@ leader can read all of them.
 from __future__ import annotations
 
 import hashlib
+import struct
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
 from functools import lru_cache
 from itertools import product
 from math import ceil
+from operator import itemgetter
 
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec import Struct
@@ -24,14 +26,14 @@ from msgspec.structs import replace
 
 from kibubu_client.currencies import BY_NUMBER
 from node.ledger.columns import AccountFlag, Column
-from node.ledger.records import answered_id, reference_of
+from node.ledger.records import OFFSET_BITS, PAYMENT, Records, answered_id, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.ledger.tiers import DAY_S, NS
 from node.products.rails import terms
 from node.products.rails.records.destinations import DESTINATION, Destination
 from node.products.rails.terms import ACCOUNT_PREFIX, OUTGOING_KINDS
 from node.service.payments import waits
-from node.service.payments.history import id_of, leg_ids_of, receipt_text, reference_text
+from node.service.payments.history import id_of
 from node.service.payments.view import LedgerView
 from node.service.records.codecs import TEXT_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType, always
@@ -43,6 +45,9 @@ TOKENS_MAX, TOKEN_LENGTH_MAX, UNITS_LENGTH_MAX = 4, 40, 20
 DISCOUNT_PERCENT_MAX = 25  # A discount becomes revenue, so an absurd one must not be booked.
 SEARCHED_DAYS, WANTED_MAX, SEARCH_PAGE_MAX = 3, 10_000, 500
 DOUBT_NS = 3 * DAY_S * NS  # how long the partner is asked about such a callback
+_NAMES = "id_lo id_hi payer_account payee_account amount_minor first_transfer kind ledger reference answer"
+_PAYMENT_FIELDS = itemgetter(*map((PAYMENT.names or ()).index, _NAMES.split()))  # faster than reading each field
+_LEG_FIELDS = struct.Struct("<QQ64xI44x")  # from TRANSFER: id_lo, id_hi, timeout_s
 
 
 class OutgoingState(StrEnum):
@@ -83,6 +88,7 @@ class FollowUp(JsonRecord, frozen=True, kw_only=True):
     detail: str = ""
 
 
+_NO_FOLLOW_UP = FollowUp()
 # Both are keyed by `Outgoing.key`.
 PROGRESS = RecordType("outgoing-payment", TEXT_KEY, versioned_json(Progress), is_finished=lambda one: one.is_final)
 FOLLOW_UP = RecordType("outgoing-follow-up", TEXT_KEY, versioned_json(FollowUp))
@@ -139,29 +145,38 @@ def find_outgoing(view: LedgerView, payment_id: int) -> Outgoing | None:
 def outgoing_of(view: LedgerView, stored: StoredPayment) -> Outgoing | None:
     if not is_outgoing(stored):
         return None
-    record, stored_id = stored.record, id_of(stored)
-    account, reference = int(record["payee_account"]), reference_of(stored.position, int(record["first_transfer"]))
-    kind, destination = int(record["kind"]), None
+    place = reference_of(stored.position, stored.offset)
+    return outgoing_from(view, stored.record, stored.transfers, place, stored.timestamp_ns)
+
+
+def outgoing_from(view: LedgerView, record: Records, legs: Records, place: int, time_ns: int) -> Outgoing | None:
+    """Describe a reserved payment whose record has the log reference `place`. Return None if no partner gets it."""
+    low, high, payer, account, amount_minor, first, kind, ledger, text, answer = _PAYMENT_FIELDS(record.item())
+    of_legs = [*_LEG_FIELDS.iter_unpack(legs.tobytes())]
+    if kind not in OUTGOING_KINDS or of_legs[0][2]:
+        return None
+    stored_id, (position, offset), destination = high << 64 | low, divmod(place, 1 << OFFSET_BITS), None
     if kind != PaymentKind.BUY_AIRTIME and (destination := DESTINATION.read(view.store, stored_id)) is None:
         raise LookupError(f"the destination of the outgoing payment {stored_id:032x} is not in the ledger")
+    reference = reference_of(position, first)
     return Outgoing(
-        payment_id=answered_id(stored_id) if record["answer"] else stored_id,
+        payment_id=answered_id(stored_id) if answer else stored_id,
         stored_id=stored_id,
-        key=_key(account, stored.timestamp_ns, reference),
-        leg_ids=leg_ids_of(stored),
-        position=stored.position,
+        key=_key(account, time_ns, reference),
+        leg_ids=tuple([high << 64 | low for low, high, _ in of_legs]),
+        position=position,
         reference=reference,
         partner=view.parties.handle_of(account, "system").partition(f"/{ACCOUNT_PREFIX}")[2],
-        payer_account=int(record["payer_account"]),
+        payer_account=payer,
         partner_account=account,
-        recipient=destination.account if destination is not None else reference_text(stored),
-        amount_minor=int(record["amount_minor"]),
-        currency=BY_NUMBER[int(record["ledger"])].letters,
-        create_time_ns=stored.timestamp_ns,
+        recipient=destination.account if destination is not None else text.rstrip(b"\0").decode(errors="replace"),
+        amount_minor=amount_minor,
+        currency=BY_NUMBER[ledger].letters,
+        create_time_ns=time_ns,
         kind=kind,
-        receipt=receipt_text(view.store, stored) if destination is not None else "",
+        receipt=view.store.receipts.of(position, offset, time_ns, ledger) if destination is not None else "",
         destination=destination,
-        wait_s=waits.wait_s_of(stored.transfers) if destination is not None else 0,
+        wait_s=waits.wait_s_of(legs) if destination is not None else 0,
     )
 
 
@@ -193,27 +208,15 @@ class Standing(Struct, frozen=True, gc=False):
     follow_up: FollowUp
     is_reserved: bool  # the ledger still holds the reservation
     may_have_left: bool  # the partner may have received the request
-    is_refund_automatic: bool  # the partner has reversed it, and the node is to book the refund
     due_ns: int  # the end of its wait, or else its creation; delays count from then
+    is_refund_automatic: bool  # the partner has reversed it, and the node is to book the refund
+    may_be_sent: bool
+    is_pending: bool
+    needs_review: bool
+    needs_booking: bool
 
     def is_waiting(self, now_ns: int) -> bool:
         return self.payment.wait_s > 0 and now_ns < self.due_ns and self.may_be_sent
-
-    @property
-    def may_be_sent(self) -> bool:
-        return self.is_reserved and not self.may_have_left and not self.progress.is_final
-
-    @property
-    def is_pending(self) -> bool:
-        return self.is_reserved or self.follow_up.is_open
-
-    @property
-    def needs_review(self) -> bool:
-        return self.progress.state is OutgoingState.NEEDS_REVIEW or self.follow_up.is_open
-
-    @property
-    def needs_booking(self) -> bool:
-        return self.progress.is_final if self.is_reserved else self.is_refund_automatic
 
     @property
     def public_state(self) -> pb.State.ValueType:
@@ -226,22 +229,28 @@ def standing_of(store: LedgerStore, payment: Outgoing) -> Standing:
 
 def standing_with(store: LedgerStore, payment: Outgoing, progress: Progress | None) -> Standing:
     progress = progress or Progress(payment_id=f"{payment.payment_id:032x}")
-    follow_up = FOLLOW_UP.read_or_empty(store, payment.key) if progress.is_final else FollowUp()
+    is_final = progress.state in _FINAL
+    follow_up = FOLLOW_UP.read_or_empty(store, payment.key) if is_final else _NO_FOLLOW_UP
     # After a contradiction, staff may already have refunded the payer by hand.
-    is_automatic = follow_up.is_open and not follow_up.is_contradicted
-    accounts = payment.payer_account, payment.partner_account
-    due_ns = payment.create_time_ns + payment.wait_s * NS
+    is_automatic = follow_up.is_open and not follow_up.is_contradicted and not _has_closed_account(store, payment)
+    due_ns = payment.create_time_ns
+    if payment.wait_s:
+        due_ns = waits.unless_released(store, payment.stored_id, due_ns + payment.wait_s * NS)
+    is_reserved = not store.pending_end(payment.reference)
+    # A restored backup lacks whatever was sent after the backup was taken.
+    may_have_left = progress.send_time_ns > 0 or payment.position < store.generation.position
     return Standing(
-        payment=payment,
-        progress=progress,
-        follow_up=follow_up,
-        due_ns=waits.unless_released(store, payment.stored_id, due_ns) if payment.wait_s else due_ns,
-        is_reserved=not store.pending_end(payment.reference),
-        # A restored backup lacks whatever was sent after the backup was taken.
-        may_have_left=progress.send_time_ns > 0 or payment.position < store.generation.position,
-        is_refund_automatic=is_automatic
-        and not any(store.columns[one, Column.FLAGS] & AccountFlag.CLOSED for one in accounts),
-    )
+        payment, progress, follow_up, is_reserved, may_have_left, due_ns, is_automatic,
+        may_be_sent=is_reserved and not may_have_left and not is_final,
+        is_pending=is_reserved or follow_up.is_open,
+        needs_review=progress.state is OutgoingState.NEEDS_REVIEW or follow_up.is_open,
+        needs_booking=is_final if is_reserved else is_automatic,
+    )  # fmt: skip
+
+
+def _has_closed_account(store: LedgerStore, payment: Outgoing) -> bool:
+    accounts = payment.payer_account, payment.partner_account
+    return any(store.columns[one, Column.FLAGS] & AccountFlag.CLOSED for one in accounts)
 
 
 def after_report(payment: Outgoing, progress: Progress, report: pb.Report) -> Progress:
@@ -262,7 +271,7 @@ def after_report(payment: Outgoing, progress: Progress, report: pb.Report) -> Pr
         state=state,
         provider_reference=progress.provider_reference or provider_reference_of(report.provider_reference),
         detail=printable(report.detail, DETAIL_LENGTH_MAX) if takes_detail or report.is_incomplete else progress.detail,
-        memo=progress.memo or printable(report.memo, PROVIDER_REFERENCE_LENGTH_MAX),
+        memo=progress.memo or (report.memo and printable(report.memo, PROVIDER_REFERENCE_LENGTH_MAX)),
         discount_minor=progress.discount_minor or _discount_minor(payment, report),
         tokens=tokens_of(report),
         units=printable(report.units, UNITS_LENGTH_MAX) if state is OutgoingState.SETTLED else "",
@@ -276,8 +285,9 @@ def _discount_minor(payment: Outgoing, report: pb.Report) -> int:
 
 
 def tokens_of(report: pb.Report) -> tuple[str, ...]:
-    tokens = report.tokens[:TOKENS_MAX] if report.outcome == pb.OUTCOME_SETTLED else ()
-    return tuple(filter(None, (printable(one, TOKEN_LENGTH_MAX) for one in tokens)))
+    if report.outcome != pb.OUTCOME_SETTLED or not report.tokens:
+        return ()
+    return tuple(filter(None, (printable(one, TOKEN_LENGTH_MAX) for one in report.tokens[:TOKENS_MAX])))
 
 
 def after_late_report(progress: Progress, follow_up: FollowUp, report: pb.Report) -> FollowUp:

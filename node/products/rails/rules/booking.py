@@ -21,7 +21,7 @@ from node.ledger.statuses import TransferCode
 from node.payments.plan import LEGS_MAX, Leg, derived_id, pack_chain
 from node.products.rails.records import outgoing
 from node.products.rails.records.outgoing import FOLLOW_UP, Outgoing, OutgoingState, Progress, Standing
-from node.service.payments.history import id_of, payment_id_of, receipt_text
+from node.service.payments.history import end_id, id_of, legs_that_end, payment_id_of, receipt_text
 from node.service.payments.named_taxes import tax_name
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
@@ -49,12 +49,18 @@ def stored_of(view: LedgerView, payment: Outgoing) -> StoredPayment:
     return stored
 
 
-def pack_end(view: LedgerView, payment: Outgoing, final: Progress) -> bytes:
+def untried(store: LedgerStore, payments: Sequence[Outgoing]) -> set[int]:
+    """Return the IDs of the payments for which `pack_end` can use its first transfer IDs without looking them up."""
+    ids = [number for one in payments for number in (end_id(one.stored_id, 0), _discount_id(one, 0))]
+    used = store.are_used(ids)
+    return {one.payment_id for at, one in enumerate(payments) if not (used[2 * at] or used[2 * at + 1])}
+
+
+def pack_end(view: LedgerView, payment: Outgoing, final: Progress, *, is_untried: bool = False) -> bytes:
     """Return the transfers that post or void a payment's reservation, and that book its discount."""
-    ends = view.history.legs_that_end(
-        payment.stored_id, payment.leg_ids, *_ENDS[final.state], TransferCode.PROVIDER_END
-    )
-    return pack_chain(payment.stored_id, ends) + _pack_discount(view, payment, final, is_taken_back=False)
+    attempt = 0 if is_untried else view.history.end_attempt(payment.stored_id)
+    ends = legs_that_end(payment.stored_id, attempt, payment.leg_ids, *_ENDS[final.state], TransferCode.PROVIDER_END)
+    return pack_chain(payment.stored_id, ends) + _pack_discount(view, payment, final, is_untried=is_untried)
 
 
 def pack_booking(view: LedgerView, standing: Standing) -> bytes:
@@ -84,7 +90,13 @@ def pack_booking(view: LedgerView, standing: Standing) -> bytes:
     return discount + pack_chain(_refund_group_id(payment), legs)
 
 
-def _pack_discount(view: LedgerView, payment: Outgoing, final: Progress, *, is_taken_back: bool) -> bytes:
+def _discount_id(payment: Outgoing, attempt: int) -> int:
+    return derived_id(payment.stored_id, "partner-discount", attempt)
+
+
+def _pack_discount(
+    view: LedgerView, payment: Outgoing, final: Progress, *, is_taken_back: bool = False, is_untried: bool = False
+) -> bytes:
     """Book a settled payment's discount as revenue, or take it back if the payment is being refunded.
 
     A refusal of it must not keep the payer waiting, so outside an atomic group it is not linked to the other transfers.
@@ -93,14 +105,15 @@ def _pack_discount(view: LedgerView, payment: Outgoing, final: Progress, *, is_t
     if not discount_minor or final.state is not OutgoingState.SETTLED:
         return b""
     for attempt in count(0, 2):  # A refused group uses up an ID. The number 1 takes the discount back.
-        booked = view.store.lookup_transfer(number := derived_id(payment.stored_id, "partner-discount", attempt))
+        number = _discount_id(payment, attempt)
+        booked = None if is_untried else view.store.lookup_transfer(number)
         if booked is None or not int(booked.outcome["status"]):
             break
     debit, credit = payment.partner_account, view.parties.system(ledger, "fees")
     if is_taken_back:
         if booked is None:
             return b""
-        debit, credit, number = credit, debit, derived_id(payment.stored_id, "partner-discount", 1)
+        debit, credit, number = credit, debit, _discount_id(payment, 1)
     narrative = b"%032x" % payment.payment_id
     return pack_chain(
         number, [Leg(debit, credit, discount_minor, TransferCode.PARTNER_DISCOUNT, ledger, narrative=narrative)]
