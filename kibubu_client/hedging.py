@@ -4,7 +4,8 @@ A paused machine neither answers nor refuses, whereas a newly elected leader ans
 because of the IDs, and a follower only refuses and names the leader.
 
 The leader may also just be busy. Therefore only one of a client's unanswered calls, the scout, tries other nodes, at
-growing intervals. The other calls follow once the scout has found a new leader.
+growing intervals. The other calls follow once the scout has found a new leader. After a slow response, the next
+call waits longer first, because hedged requests would only add to the load.
 """
 
 from __future__ import annotations
@@ -19,16 +20,24 @@ import grpc
 from kibubu_client.attempts import Route, failure_of
 
 SILENCE_S = 0.4  # longer than a normal response takes, and about as long as an election
+SILENCE_RESPONSES, SILENCE_S_MAX = 3, 1.0  # the wait after a slow response, in response times, and its limit
 BETWEEN_S_MIN, BETWEEN_S_MAX, BETWEEN_GROWTH = 0.05, 1.0, 1.2
 
 
 class HedgedRequest:
     """A hedged retry of one unanswered call, which cancels that call once another node has responded.
 
-    The caller must always call `end()`, however the call ended.
+    The caller must always call `end()`, however the call ended. `last_s` is how long the last such call took.
     """
 
-    def __init__(self, route: Route, silent: Any, others: Sequence[str], ask: Callable[[str], Awaitable[Any]]) -> None:
+    def __init__(
+        self,
+        route: Route,
+        silent: Any,
+        others: Sequence[str],
+        ask: Callable[[str], Awaitable[Any]],
+        last_s: float = 0.0,
+    ) -> None:
         self.answer: Any = None
         self.address = ""  # the node that responded
         self.maybe_happened = False
@@ -39,7 +48,8 @@ class HedgedRequest:
         self._ask = ask
         self._hint = ""  # the leader that the last refusal named
         self._task: asyncio.Task[None] | None = None
-        self._timer = asyncio.get_running_loop().call_later(SILENCE_S, self._begin) if others else None
+        silence_s = max(SILENCE_S, min(SILENCE_RESPONSES * last_s, SILENCE_S_MAX))
+        self._timer = asyncio.get_running_loop().call_later(silence_s, self._begin) if others else None
 
     def _begin(self) -> None:
         self._task = asyncio.get_running_loop().create_task(self._run())

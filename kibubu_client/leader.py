@@ -48,6 +48,7 @@ class LeaderCaller:
         self._methods: dict[tuple[str, type[Any], str], Any] = {}
         self._route = Route(self._addresses)
         self._older_nodes_max = 0
+        self._last_s: dict[str, float] = {}  # the latest response time of each method
         self._slots = defaultdict[str, CallSlots](CallSlots)  # by method, so that a burst of one delays no other
 
     def skip_older_nodes(self) -> None:
@@ -155,10 +156,10 @@ class LeaderCaller:
         def ask(node: str) -> Any:
             return self._method(node, stub, method)(request, timeout=timeout_s, metadata=METADATA.get())
 
-        address = self._route.address
+        address, began_s = self._route.address, time.monotonic()
         call = ask(address)
         others = [other for other in self._addresses if other != address]
-        hedge = HedgedRequest(self._route, call, others, ask)
+        hedge = HedgedRequest(self._route, call, others, ask, self._last_s.get(method, 0.0))
         if waits:
             hedge.end()
         try:
@@ -171,7 +172,7 @@ class LeaderCaller:
         finally:
             hedge.end()
             attempts.maybe_happened |= hedge.maybe_happened
-        self._route.answered = address
+        self._route.answered, self._last_s[method] = address, time.monotonic() - began_s
         return answer
 
     def _method(self, address: str, stub: type[Any], method: str) -> Any:

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import deque
+from unittest.mock import patch
 
 import pytest
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
@@ -88,3 +89,11 @@ async def test_one_failed_call_does_not_send_all_unanswered_calls_to_a_follower(
     for call in calls:
         call.end()
     assert asked == ["b"]
+
+
+@pytest.mark.parametrize(("last_s", "silence_s"), [(0, 0.4), (0.1, 0.4), (0.25, 0.75), (3, 1.0)])
+async def test_hedged_request_waits_longer_after_a_slow_response(monkeypatch, last_s, silence_s):
+    monkeypatch.setattr(hedging, "SILENCE_S", 0.4)
+    with patch.object(hedging, "asyncio") as mocked:
+        hedging.HedgedRequest(Route(("a", "b")), None, ["b"], None, last_s)
+    assert mocked.get_running_loop().call_later.call_args.args[0] == silence_s
