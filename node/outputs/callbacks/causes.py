@@ -7,7 +7,7 @@ registered URL. An event's offset depends only on the entry, so a new leader can
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import NamedTuple
+from dataclasses import dataclass
 
 import numpy as np
 from kibubu.business.v1.callbacks_pb2 import Delivery, Incoming
@@ -39,12 +39,14 @@ _TILL, _PAYBILL, _ABROAD = int(AccountKind.TILL), int(AccountKind.PAYBILL), int(
 _LINKED = int(TransferFlag.LINKED)
 
 
-class Cause(NamedTuple):
+@dataclass(slots=True)
+class Cause:
     """An event in a log entry, with the callback delivery that it causes."""
 
     offset: int  # payments first, then transfers, then commands
     business: str
     delivery: Delivery
+    operation: Operation | None = None  # as stored
 
 
 class Causes:
@@ -132,9 +134,13 @@ class Causes:
         entry, batch = opened.entry, opened.batch
         commands = raft_pb2.Commands.FromString(entry.commands).commands
         for offset, command in enumerate(commands[:], len(entry.payments) + len(entry.transfers)):
-            if (operation := OPERATION.written_by(command) or self._reversed_by(command)) is None:
+            put = command.put_document
+            if (kind := put.kind) not in (OPERATION.name, FOLLOW_UP.name):
                 continue
-            if operation.callback_url and operations.is_final(operation) and took_effect(self._store, command, opened):
+            operation = OPERATION.decode(put.body) if kind == OPERATION.name else self._reversed_by(command)
+            if operation is None:
+                continue
+            if operations.is_final(operation) and operation.callback_url and took_effect(self._store, command, opened):
                 # The ID includes the end time. After a restore, the operation may end again with another result, and
                 # the receiver must not discard that as a duplicate.
                 delivery = Delivery(
@@ -143,11 +149,11 @@ class Causes:
                 delivery.account_number, delivery.key_id = operation.account_number, operation.key_id
                 event, operation_id = delivery.event, operation.operation_id
                 event.id = f"operation_{operation_id.hex()}_{operation.end_time_ns}"
-                if command.put_document.kind == FOLLOW_UP.name:
+                if kind == FOLLOW_UP.name:
                     event.id = f"reversed_{operation_id.hex()}"
                 event.dialect, event.url = operation.dialect, operation.callback_url
                 event.create_time_ns, event.operation.operation_id = batch.timestamp_ns, operation_id
-                yield Cause(offset, operation.business, delivery)
+                yield Cause(offset, operation.business, delivery, operation)
 
     def _reversed_by(self, command: raft_pb2.Command) -> Operation | None:
         """Return the operation whose refund this command records. Such a payment has its operation's ID."""

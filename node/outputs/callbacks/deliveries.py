@@ -29,6 +29,7 @@ from node.storage.books.ledger_store import LedgerStore
 
 _RECEIVER_BYTES = 512  # reserved in an entry for each receiver of an outbox
 _SUCCESS = range(HTTPStatus.OK, HTTPStatus.MULTIPLE_CHOICES)
+FIRST_TURN = 1
 FULL_PAUSE_S = 0.2
 LINGER_S = 0.05  # how long a change that is not urgent waits for others to share its log entry
 
@@ -72,12 +73,16 @@ class DeliveryDraft(Transaction):
     def mark(self, position: int, offset: int = 0) -> None:
         self._mark.position, self._mark.offset = position, offset
 
-    def add(self, outbox: Outbox, delivery: pb.Delivery) -> None:
-        """Number and store a delivery, and queue it. One that already has a state has ended, and is only stored."""
+    def add(self, outbox: Outbox, delivery: pb.Delivery, attempt: pb.Attempt | None = None) -> None:
+        """Number and store a delivery, and queue it unless it already has a state or its first attempt ends it."""
         remove_payer_name(self._store, delivery)
         outbox.deliveries = delivery.number = outbox.deliveries + 1
-        outbox.queue_time_ns = delivery.queue_time_ns = max(outbox.queue_time_ns, self.now_ns)
-        if not delivery.state:
+        outbox.queue_time_ns = delivery.queue_time_ns = max(outbox.queue_time_ns, delivery.queue_time_ns or self.now_ns)
+        if attempt is not None:
+            outbox.pending += 1
+            delivery.state, delivery.turn = pb.DELIVERY_STATE_PENDING, FIRST_TURN
+            self._count(outbox, delivery, attempt)
+        elif not delivery.state:
             self._enqueue(outbox, delivery, failures=0)
         self._keep(outbox, delivery)
 
@@ -90,15 +95,17 @@ class DeliveryDraft(Transaction):
 
     def note_attempt(self, outbox: Outbox, ticket: pb.Ticket, attempt: pb.Attempt) -> None:
         delivery = self._delivery(outbox, ticket.number)
-        if not waits_for(delivery, ticket.turn):
-            return
+        if waits_for(delivery, ticket.turn):
+            self._count(outbox, delivery, attempt)
+            self._keep(outbox, delivery)
+
+    def _count(self, outbox: Outbox, delivery: pb.Delivery, attempt: pb.Attempt) -> None:
         if is_skipped(attempt):
             self._end(outbox, delivery, pb.DELIVERY_STATE_SKIPPED)
         else:
             delivery.attempts += 1
             delivery.last_attempt.CopyFrom(shortened(attempt))
             self._end_or_retry(outbox, delivery, attempt)
-        self._keep(outbox, delivery)
 
     def _end_or_retry(self, outbox: Outbox, delivery: pb.Delivery, attempt: pb.Attempt) -> None:
         if is_success(attempt):
@@ -187,12 +194,16 @@ class DeliveryWriter(Writer[DeliveryDraft]):
         self._has_ended = self._is_lingering = False
 
     @property
+    def room(self) -> int:
+        return UNWRITTEN_CHANGES_MAX - self._waiting
+
+    @property
     def is_behind(self) -> bool:
         return self._waiting >= UNWRITTEN_CHANGES_MAX
 
-    def add(self, change: Callable[[DeliveryDraft], None], *, is_urgent: bool = True) -> None:
-        self._enqueue((change,))
-        self._waiting += 1
+    def add(self, *changes: Callable[[DeliveryDraft], None], is_urgent: bool = True) -> None:
+        self._enqueue(changes)
+        self._waiting += len(changes)
         if is_urgent or self._waiting >= PAGE_DELIVERIES_MAX:
             self._has_changes.set()
         elif not self._is_lingering:
@@ -224,10 +235,13 @@ class DeliveryWriter(Writer[DeliveryDraft]):
             self._has_ended = True
             self._has_progressed.set()
 
+    def _run_change(self, transaction: DeliveryDraft, change: Callable[[DeliveryDraft], None]) -> None:
+        self._waiting -= 1
+        change(transaction)
+
     async def _write(self) -> None:
         draft = DeliveryDraft(self._view.store, self._view.time_ns())
         taken = [call for call in self._run_queued(draft, WRITE_BYTES_MAX) if call.results]
-        self._waiting -= len(taken)
         commands = draft.close()
         while commands:
             try:

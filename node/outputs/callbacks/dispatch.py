@@ -6,9 +6,13 @@ The labels of the metrics name no business and no URL.
 from __future__ import annotations
 
 import asyncio
+import math
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from contextvars import copy_context
 from dataclasses import dataclass
 from functools import cache, partial
+from itertools import count
 
 from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.business.v1.operations_pb2 import Operation
@@ -17,10 +21,18 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 from kibubu_shared.process.tasks import run_together
 from node.outputs.callbacks import limits, records
 from node.outputs.callbacks.causes import Cause, Causes
-from node.outputs.callbacks.deliveries import DeliveryDraft, DeliveryWriter, is_skipped, is_success, waits_for
+from node.outputs.callbacks.deliveries import (
+    FIRST_TURN,
+    DeliveryDraft,
+    DeliveryWriter,
+    is_skipped,
+    is_success,
+    waits_for,
+)
 from node.outputs.callbacks.limits import UNMARKED_ENTRIES_MAX
-from node.outputs.callbacks.queues import Item, Schedule
+from node.outputs.callbacks.queues import Held, Item, Schedule
 from node.outputs.callbacks.records import MARK, MARK_KEY, signing_keys
+from node.service import sources
 from node.service.api_keys.keys import API_KEY, BUSINESS_ACCOUNT
 from node.service.operations import stored as operations
 from node.service.operations.personal_data import add_payer_name
@@ -108,33 +120,45 @@ class Dispatcher:
         raise NotAppliedError("this node's term as leader has ended")
 
     def poll(self) -> None:
-        self._intake.poll()
-        self.schedule.pass_time(self._view.time_ns())
+        now_ns = self._view.time_ns()
+        self._intake.poll(now_ns)
+        self.schedule.pass_time(now_ns)
         self._announce()
+
+    async def flush(self) -> None:
+        """Wait until every delivery and attempt so far is in the log, including the held deliveries."""
+        self._intake.store_all()
+        await self.writer.flush()
 
     def _on_written(self, draft: DeliveryDraft) -> None:
         for queue in draft.pages:
             queue.stored_end_page = queue.end_page
             self.schedule.line_up(queue.receiver)
-        for state, count in draft.ended.items():
-            self._shared.metrics.ended[state].inc(count)
+        for state, ended in draft.ended.items():
+            self._shared.metrics.ended[state].inc(ended)
         self._announce()
 
     def _announce(self) -> None:
-        if self.schedule.may_have_due and not self._job.is_paused():
+        if not self._shared.has_news.is_set() and self.schedule.may_have_due and not self._job.is_paused():
             self._shared.has_news.set()
 
     def parcels(self, room: int, room_for_slow: int) -> list[pb.Parcel]:
         now_ns, size, parcels = self._view.time_ns(), 0, []
         keys_of, is_off = cache(partial(signing_keys, self._view)), cache(partial(records.is_switched_off, self._store))
         for item in self._due(now_ns, min(room, limits.CLAIM_PARCELS_MAX), room_for_slow):
-            business = item.queue.receiver.outbox.business
-            delivery = records.DELIVERY.read_or_empty(self._store, records.delivery_key(business, item.number))
-            if not waits_for(delivery, item.turn) or is_off(business, delivery.event.url):
-                self.writer.add(partial(DeliveryDraft.withhold, item=item))
-                continue
+            business, operation = item.receiver.outbox.business, None
+            if isinstance(item, Held):
+                delivery, operation = item.cause.delivery, item.cause.operation
+                if is_off(business, delivery.event.url):
+                    self._intake.store_through(item)
+                    continue
+            else:
+                delivery = records.DELIVERY.read_or_empty(self._store, records.delivery_key(business, item.number))
+                if not waits_for(delivery, item.turn) or is_off(business, delivery.event.url):
+                    self.writer.add(partial(DeliveryDraft.withhold, item=item))
+                    continue
             try:
-                parcel = self._parcel(self.schedule.lease(item, now_ns), delivery.event, keys_of(business))
+                parcel = self._parcel(self.schedule.lease(item, now_ns), delivery.event, operation, keys_of(business))
             except ArchiveError as error:  # It is tried again when its lease ends.
                 self._job.set_aside(f"delivery {item.number} of {business}", error)
                 continue
@@ -143,40 +167,63 @@ class Dispatcher:
                 break
         return parcels
 
-    def _parcel(self, ticket: pb.Ticket, event: pb.Event, keys: Iterable[bytes]) -> pb.Parcel:
+    def _parcel(
+        self, ticket: pb.Ticket, event: pb.Event, operation: Operation | None, keys: Iterable[bytes]
+    ) -> pb.Parcel:
         parcel = pb.Parcel(signing_keys=list(keys), timeout_ms=limits.ATTEMPT_S * 1_000)
         parcel.ticket.CopyFrom(ticket)  # Passing these to the constructor would serialise and parse them.
         parcel.event.CopyFrom(event)
-        add_payer_name(self._view, parcel.event)
-        if event.HasField("operation") and (operation := operations.read(self._store, event.operation.operation_id)):
-            self._shared.show(operation)
-            parcel.event.operation.CopyFrom(operation)
+        if not event.HasField("operation"):
+            add_payer_name(self._view, parcel.event)
+        elif operation := operation or operations.read(self._store, event.operation.operation_id):
+            (shown := parcel.event.operation).CopyFrom(operation)
+            self._shared.show(shown)
         return parcel
 
-    def _due(self, now_ns: int, room: int, room_for_slow: int) -> Iterator[Item]:
+    def _due(self, now_ns: int, room: int, room_for_slow: int) -> Iterator[Item | Held]:
         """Yield the due deliveries, up to `room`.
 
         Slow receivers go first, because heavy load would otherwise starve them. Their share and concurrency are small.
         """
-        while room > 0 and not self.writer.is_behind and not self._job.is_paused():
+        if self._job.is_paused():
+            return
+        while room > 0 and not self.writer.is_behind:
             item = self.schedule.take(now_ns, slow=True) if room_for_slow > 0 else None
             item = item or self.schedule.take(now_ns, slow=False)
             if item is None:
                 return
-            room, room_for_slow = room - 1, room_for_slow - 1
-            yield item
+            if isinstance(item, Held) or not self._join_first_attempt(item):
+                room, room_for_slow = room - 1, room_for_slow - 1
+                yield item
+
+    def _join_first_attempt(self, item: Item) -> bool:
+        """Let the attempt that began before the delivery was stored settle its item. Return False if there is none."""
+        held = self.schedule.sent_early.pop((item.receiver.outbox.business, item.number, item.turn), None)
+        if held is None:
+            return False
+        if held.attempt is None:
+            held.item = item
+            return held.is_leased
+        self.writer.add(partial(DeliveryDraft.settle, item=item), is_urgent=False)
+        return True
 
     def report(self, report: pb.Report) -> None:
-        attempt = report.attempt
+        ticket, attempt = report.ticket, report.attempt
         is_slow = attempt.duration_ms > limits.SLOW_MS or not (is_success(attempt) or is_skipped(attempt))
-        item = self.schedule.release(report.ticket, is_slow=is_slow)
-        # Nothing depends on recording a success quickly.
-        self.writer.add(partial(self._note, report, item), is_urgent=is_slow)
+        item = self.schedule.release(ticket, is_slow=is_slow)
         if not is_slow:  # After a 410, send nothing more until the URL's deactivation is logged.
             self._announce()
+        if isinstance(item, Held):
+            item.attempt = attempt
+            if not (number := item.cause.delivery.number):
+                self._intake.note_report(item, is_urgent=is_slow)
+                return
+            ticket, item = pb.Ticket(business=ticket.business, number=number, turn=FIRST_TURN), item.item
+        # Nothing depends on recording a success quickly.
+        self.writer.add(partial(self._note, ticket, attempt, item), is_urgent=is_slow)
 
-    def _note(self, report: pb.Report, item: Item | None, draft: DeliveryDraft) -> None:
-        draft.note_attempt(self.schedule.outbox(report.ticket.business), report.ticket, report.attempt)
+    def _note(self, ticket: pb.Ticket, attempt: pb.Attempt, item: Item | None, draft: DeliveryDraft) -> None:
+        draft.note_attempt(self.schedule.outbox(ticket.business), ticket, attempt)
         if item is not None:
             draft.settle(item)
 
@@ -184,6 +231,7 @@ class Dispatcher:
         self.writer.add(partial(DeliveryDraft.resend, outbox=self.schedule.outbox(business), number=number, url=url))
 
     def keep(self, business: str, delivery: pb.Delivery) -> None:
+        self._intake.store_all()  # Deliveries are numbered in the order of their events.
         self.writer.add(partial(DeliveryDraft.add, outbox=self.schedule.outbox(business), delivery=delivery))
 
 
@@ -191,6 +239,9 @@ class Intake:
     """Follows the log and queues a delivery for each event that causes a callback.
 
     The processed position is written together with those deliveries, so each event gets exactly one, on any leader.
+
+    A delivery is first held in memory, so that most are written only once, with the result of their first attempt. Held
+    deliveries are stored in log order, so the processed position never passes one of them.
     """
 
     def __init__(self, store: LedgerStore, causes: Causes, schedule: Schedule, writer: DeliveryWriter) -> None:
@@ -198,8 +249,14 @@ class Intake:
         mark = MARK.read_or_empty(store, MARK_KEY)
         self.position, self._offset = mark.position, mark.offset  # where to read next; 0 until a business exists
         self._unmarked = 0
+        self._held: deque[Held] = deque()
+        self._reports = 0  # since deliveries were last stored
+        # The random start keeps an earlier leader's ticket from matching another delivery.
+        self._tickets = count(int.from_bytes(sources.random_bytes(7), "big"))
+        self._loop, self._has_timer = asyncio.get_running_loop(), False
+        self._context = copy_context()  # The audit log must not name a caller who only hastens the write.
 
-    def poll(self) -> None:
+    def poll(self, now_ns: int) -> None:
         self.position = self.position or self._first_position()
         if not self.position:
             return
@@ -210,16 +267,68 @@ class Intake:
             self._unmarked += 1
             for cause in self._causes.within(open_batch(batch)) if batch.entry else ():
                 if cause.offset >= self._offset:
-                    self._writer.add(partial(self._queue, batch.position, cause))
+                    self._hold(batch.position, cause, now_ns)
                     self._unmarked = 0
             self.position, self._offset = batch.position + 1, 0
-        if self._unmarked > UNMARKED_ENTRIES_MAX:
+            if len(self._held) >= min(limits.HELD_MAX, self._writer.room):
+                self.store_all()
+        self._set_timer()
+        if self._unmarked > UNMARKED_ENTRIES_MAX and not self._held:
             self._writer.add(partial(DeliveryDraft.mark, position=self.position))
             self._unmarked = 0
 
-    def _queue(self, position: int, cause: Cause, draft: DeliveryDraft) -> None:
-        draft.add(self._schedule.outbox(cause.business), cause.delivery)
-        draft.mark(position, cause.offset + 1)
+    def _hold(self, position: int, cause: Cause, now_ns: int) -> None:
+        cause.delivery.queue_time_ns = now_ns
+        receiver = self._schedule.outbox(cause.business).receiver_for(cause.delivery.event.url)
+        held = Held(receiver, position, cause, self._loop.time() + limits.HOLD_S, next(self._tickets))
+        self._held.append(held)
+        receiver.held.append(held)
+        receiver.unstored += 1
+        self._schedule.line_up(receiver)
+
+    def _set_timer(self) -> None:
+        if self._held and not self._has_timer:
+            self._has_timer = True
+            self._loop.call_at(self._held[0].end_s, self._on_timer, self._held[0])
+
+    def _on_timer(self, oldest: Held) -> None:
+        if self._held and self._held[0] is oldest:
+            self._store_until(oldest.end_s + limits.HOLD_S / 4)  # Those that are nearly due share the log entry.
+        self._has_timer = False
+        self._set_timer()
+
+    def note_report(self, held: Held, *, is_urgent: bool) -> None:
+        self._reports += 1
+        if is_urgent:
+            self.store_through(held)
+        elif self._reports >= limits.HELD_REPORTS_MAX:
+            self._store_until(-math.inf)
+
+    def store_through(self, held: Held) -> None:
+        self._store_until(held.end_s)
+
+    def store_all(self) -> None:
+        self._store_until(math.inf)
+
+    def _store_until(self, end_s: float) -> None:
+        """Pass to the writer the deliveries that must be stored by `end_s`, and the attempted ones that follow them."""
+        changes, self._reports = [], 0
+        while self._held and (self._held[0].end_s <= end_s or self._held[0].attempt is not None):
+            held = self._held.popleft()
+            if (unsent := held.receiver.held) and unsent[0] is held:
+                unsent.popleft()
+            held.cause.operation = None  # It may be large, and the writer may be behind.
+            changes.append(partial(self._queue, held))
+        if changes:
+            self._context.run(self._writer.add, *changes)
+
+    def _queue(self, held: Held, draft: DeliveryDraft) -> None:
+        cause = held.cause
+        draft.add(held.receiver.outbox, cause.delivery, held.attempt)
+        draft.mark(held.position, cause.offset + 1)
+        held.receiver.unstored -= 1
+        if held.is_leased:
+            self._schedule.sent_early[cause.business, cause.delivery.number, FIRST_TURN] = held
 
     def _first_position(self) -> int:
         """Return the position of the first API key or business account, or 0. No earlier entry can cause a callback."""

@@ -11,6 +11,7 @@ PAUSES_S = (
 ATTEMPT_S = 10
 LEASE_S = ATTEMPT_S + 5  # an edge that has not reported by then is presumed dead
 CLAIM_WAIT_S = 2.0
+FLUSH_WAIT_S = 1.0  # how long a reader waits for the newest deliveries to be stored
 
 # These keep one receiver from delaying the others.
 RECEIVERS_MAX = 16  # hosts per business with their own queues; any others share one
@@ -21,6 +22,8 @@ SLOW_MS = 2_000
 # These bound the leader's memory and the work in each iteration of its event loop.
 PAGE_DELIVERIES_MAX = 256
 CLAIM_PARCELS_MAX, CLAIM_BYTES_MAX = 256, 1 << 20
+HOLD_S, HELD_MAX = 0.5, 1_024  # how long, and how many, new deliveries await their first attempt unstored
+HELD_REPORTS_MAX = 128  # this many results are worth a log entry
 UNWRITTEN_CHANGES_MAX = 8_192
 WRITE_BYTES_MAX = 256 * 1_024
 POLL_ENTRIES_MAX, POLL_BYTES_MAX = 256, 4 << 20

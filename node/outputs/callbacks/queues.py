@@ -2,6 +2,8 @@
 
 Each receiver has one queue per number of failed attempts. All items in a queue share the same retry delay, so they fall
 due in order of arrival. A queue is a sequence of numbered pages on disk, and only its head is in memory.
+
+A new delivery is held in memory for a moment. It joins a queue only if its first attempt has not succeeded by then.
 """
 
 from __future__ import annotations
@@ -18,6 +20,7 @@ from typing import NamedTuple
 from kibubu.business.v1 import callbacks_pb2 as pb
 
 from node.ledger.tiers import NS
+from node.outputs.callbacks.causes import Cause
 from node.outputs.callbacks.limits import BUSINESS_IN_FLIGHT_MAX, LEASE_S, RECEIVERS_MAX, WINDOW_MAX, WINDOW_MIN
 from node.outputs.callbacks.records import OUTBOX, PAGE
 from node.storage.books.ledger_store import LedgerStore
@@ -38,6 +41,25 @@ class Item(NamedTuple):
     page: int
     number: int
     turn: int
+
+    @property
+    def receiver(self) -> Receiver:
+        return self.queue.receiver
+
+
+@dataclass(eq=False, slots=True)
+class Held:
+    """A new delivery, which may be sent before it is stored, because any leader can derive it from the log."""
+
+    receiver: Receiver
+    position: int
+    cause: Cause
+    end_s: float  # when it must be stored, by the event loop's clock
+    number: int  # only for its ticket; the delivery is numbered when it is stored
+    turn: int = 0  # No queued delivery has this turn, so another leader ignores the ticket.
+    is_leased: bool = False
+    attempt: pb.Attempt | None = None
+    item: Item | None = None  # set if it was stored, and fell due, during its lease
 
 
 class Queue:
@@ -79,6 +101,8 @@ class Receiver:
     outbox: Outbox
     name: str
     queues: dict[int, Queue] = field(default_factory=dict)  # by number of failed attempts
+    held: deque[Held] = field(default_factory=deque)  # those not yet handed out
+    unstored: int = 0
     in_flight: int = 0
     in_flight_peak: int = 0
     window: int = WINDOW_MIN
@@ -113,9 +137,12 @@ class Outbox:
             self.receivers[name] = Receiver(self, name, window=self._idle_windows.pop(name, WINDOW_MIN))
         return self.receivers[name]
 
-    def queue_for(self, url: str, failures: int) -> Queue:
+    def receiver_for(self, url: str) -> Receiver:
         name = _receiver_name(url)
-        receiver = self._receiver(name if name in self.receivers or len(self.receivers) < RECEIVERS_MAX else _OTHERS)
+        return self._receiver(name if name in self.receivers or len(self.receivers) < RECEIVERS_MAX else _OTHERS)
+
+    def queue_for(self, url: str, failures: int) -> Queue:
+        receiver = self.receiver_for(url)
         if failures not in receiver.queues:
             receiver.queues[failures] = Queue(receiver, failures)
         return receiver.queues[failures]
@@ -124,9 +151,9 @@ class Outbox:
         """Remove empty queues. One that is needed again restarts at page 0, as new versions of the same records."""
         for receiver in self.receivers.values():
             receiver.queues = {key: one for key, one in receiver.queues.items() if one.first_page < one.end_page}
-            if not receiver.queues:
+            if not receiver.queues and not receiver.unstored:
                 self._keep_window(receiver)
-        self.receivers = {name: one for name, one in self.receivers.items() if one.queues}
+        self.receivers = {name: one for name, one in self.receivers.items() if one.queues or one.unstored}
 
     def _keep_window(self, receiver: Receiver) -> None:
         """Remember an idle receiver's concurrency limit, capped at twice its actual peak.
@@ -158,7 +185,9 @@ class Schedule:
         self._slow: OrderedDict[Receiver, None] = OrderedDict()
         self._asleep: list[tuple[int, int, Queue]] = []  # a heap by due time
         self._ties = count()
-        self._leases: OrderedDict[tuple[str, int, int], tuple[int, Item]] = OrderedDict()  # oldest first
+        self._leases: OrderedDict[tuple[str, int, int], tuple[int, Item | Held]] = OrderedDict()  # oldest first
+        # The deliveries that were stored during their first attempt, by business, number and turn, until they fall due.
+        self.sent_early: dict[tuple[str, int, int], Held] = {}
 
     @property
     def pending(self) -> int:
@@ -181,7 +210,7 @@ class Schedule:
         (self._quick if receiver.is_slow else self._slow).pop(receiver, None)
         (self._slow if receiver.is_slow else self._quick)[receiver] = None
 
-    def take(self, now_ns: int, *, slow: bool) -> Item | None:
+    def take(self, now_ns: int, *, slow: bool) -> Item | Held | None:
         """Return the next due item of a slow or a fast receiver, or None. The caller must lease or settle it."""
         line = self._slow if slow else self._quick
         while line:
@@ -193,36 +222,43 @@ class Schedule:
             del line[receiver]
         return None
 
-    def _next_of(self, receiver: Receiver, now_ns: int) -> Item | None:
+    def _next_of(self, receiver: Receiver, now_ns: int) -> Item | Held | None:
         """Return the receiver's next due item.
 
         First attempts precede retries, as a customer may be waiting at a counter.
         """
-        for _, queue in sorted(receiver.queues.items()):
+        for failures, queue in sorted(receiver.queues.items()):
+            if failures and receiver.held:
+                break
             if due_ns := queue.refill(self._store, now_ns):
                 queue.is_asleep = True
                 heapq.heappush(self._asleep, (due_ns, next(self._ties), queue))
             if queue.due:
                 return queue.due.popleft()
-        return None
+        return receiver.held.popleft() if receiver.held else None
 
-    def lease(self, item: Item, now_ns: int) -> pb.Ticket:
-        receiver = item.queue.receiver
+    def lease(self, item: Item | Held, now_ns: int) -> pb.Ticket:
+        if isinstance(item, Held):
+            item.is_leased = True
+        receiver = item.receiver
         receiver.in_flight += 1
         receiver.in_flight_peak = max(receiver.in_flight_peak, receiver.in_flight)
         receiver.outbox.in_flight += 1
         self._leases[receiver.outbox.business, item.number, item.turn] = now_ns + LEASE_S * NS, item
         return pb.Ticket(business=receiver.outbox.business, number=item.number, turn=item.turn)
 
-    def release(self, ticket: pb.Ticket, *, is_slow: bool) -> Item | None:
+    def release(self, ticket: pb.Ticket, *, is_slow: bool) -> Item | Held | None:
         """End a lease and return its item. Return None if the lease has expired or was granted by another leader."""
         _, item = self._leases.pop((ticket.business, ticket.number, ticket.turn), (0, None))
         if item is not None:
-            item.queue.receiver.adapt(is_slow=is_slow)
-            self._make_room(item.queue.receiver)
+            item.receiver.adapt(is_slow=is_slow)
+            self._end_lease(item)
         return item
 
-    def _make_room(self, receiver: Receiver) -> None:
+    def _end_lease(self, item: Item | Held) -> None:
+        if isinstance(item, Held):
+            item.is_leased = False
+        receiver = item.receiver
         outbox = receiver.outbox
         for one in outbox.receivers.values() if outbox.in_flight >= BUSINESS_IN_FLIGHT_MAX else (receiver,):
             self.line_up(one)
@@ -236,5 +272,7 @@ class Schedule:
             self.line_up(queue.receiver)
         while self._leases and next(iter(self._leases.values()))[0] <= now_ns:
             _, (_, item) = self._leases.popitem(last=False)
-            item.queue.due.append(item)
-            self._make_room(item.queue.receiver)
+            if (queued := item.item if isinstance(item, Held) else item) is not None:
+                queued.queue.due.append(queued)
+                self.line_up(queued.receiver)
+            self._end_lease(item)

@@ -5,10 +5,11 @@ A caller reads only the deliveries that its API key may see.
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 from bisect import bisect_left
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from itertools import islice
 from typing import Any, NamedTuple
 
@@ -27,7 +28,7 @@ from node.service.operations.personal_data import add_payer_name
 from node.service.operations.refusals import RefusedError
 from node.service.records.record_type import long_read
 from node.service.rpc.auth import person_of, role_of
-from node.service.rpc.errors import InvalidRequestError
+from node.service.rpc.errors import InvalidRequestError, NotAppliedError
 from node.service.rpc.guard import Guard
 from node.service.rpc.raft_waits import ReadBarrier
 from node.service.rpc.roles import STAFF
@@ -103,7 +104,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
 
     async def ListDeliveries(self, request: pb.ListDeliveriesRequest, context: Any) -> pb.ListDeliveriesResponse:
         async with self._answering(response := pb.ListDeliveriesResponse(), context):
-            history = self._history(self._caller(request, context))
+            history = await self._history(self._caller(request, context))
             _check_at_most("page_size", request.page_size, limits.LIST_MAX)
             size = request.page_size or limits.LIST_DEFAULT
             if request.newest_first:
@@ -119,7 +120,7 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
 
     async def GetDelivery(self, request: pb.GetDeliveryRequest, context: Any) -> pb.GetDeliveryResponse:
         async with self._answering(response := pb.GetDeliveryResponse(), context):
-            history = self._history(self._caller(request, context))
+            history = await self._history(self._caller(request, context))
             response.delivery.CopyFrom(history.one(request.number))
             self._show(response.delivery)
             response.attempts.extend(await long_read(self._store, history.attempts, request.number))
@@ -130,13 +131,14 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
             caller, dispatch = self._caller(request, context), self._dispatch()
             if dispatch.writer.is_behind:
                 raise self._guard.queue_full("resends", "too many callbacks are being queued; nothing was applied")
+            history = await self._history(caller)
             if request.HasField("number"):
-                deliveries = [self._history(caller).one(request.number)]
+                deliveries = [history.one(request.number)]
                 if obstacle := self._obstacle(caller, deliveries[0]):
                     raise RefusedError(REASON_WRONG_STATE, "number", obstacle)
             else:
                 deliveries, response.next_after_number = await long_read(
-                    self._store, self._history(caller).page, request, limits.LIST_WALK_MAX
+                    self._store, history.page, request, limits.LIST_WALK_MAX
                 )
             for delivery in deliveries:
                 if not self._obstacle(caller, delivery):
@@ -237,7 +239,11 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
         add_payer_name(self._view, delivery.event)
         delivery.customer_accounts[:], delivery.registration_id = [], b""
 
-    def _history(self, caller: _Caller) -> DeliveryHistory:
+    async def _history(self, caller: _Caller) -> DeliveryHistory:
+        """Return the caller's deliveries, after storing those that it may have received already."""
+        with suppress(NotAppliedError, TimeoutError):  # Reading must work while nothing can be written.
+            async with asyncio.timeout(limits.FLUSH_WAIT_S):
+                await self._dispatch().flush()
         return DeliveryHistory(self._store, caller.business, caller.key)
 
     def _check_account(self, caller: _Caller, account: int) -> None:

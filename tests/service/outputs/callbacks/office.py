@@ -76,13 +76,18 @@ class Office:
 
     async def catch_up(self) -> None:
         self.callbacks.dispatch().poll()
-        await self.callbacks.dispatch().writer.flush()
+        await self.callbacks.dispatch().flush()
 
     async def claim(self, room: int = 1_000, room_for_slow: int = 1_000) -> list[pb.Parcel]:
         await self.catch_up()
         parcels = self.callbacks.dispatch().parcels(room, room_for_slow)
         await self.catch_up()
         return parcels
+
+    def claim_at_once(self, room: int = 1_000) -> list[pb.Parcel]:
+        """Claim before the new deliveries are stored, as an edge usually does."""
+        self.callbacks.dispatch().poll()
+        return self.callbacks.dispatch().parcels(room, room)
 
     async def report(self, parcels: Sequence[pb.Parcel], status: int = 200, verdict: Any = None, **more: Any) -> None:
         request = pb.ReportAttemptsRequest()

@@ -54,6 +54,7 @@ async def test_a_leader_that_dies_in_the_middle_of_an_entry_loses_and_doubles_no
     office: Office, monkeypatch: pytest.MonkeyPatch, is_applied: bool
 ) -> None:
     monkeypatch.setattr(deliveries, "WRITE_BYTES_MAX", 2_000)
+    monkeypatch.setattr(limits, "HOLD_S", 0)
     ids = office.end_operations(20)
     office.node.immediate = False
     office.callbacks.dispatch().poll()
@@ -74,7 +75,9 @@ async def test_whatever_happens_in_whatever_order_all_arrive_and_the_queues_end_
         match draw.randrange(7):
             case 0:
                 ids += office.end_operations(draw.randint(1, 9), f"https://h{draw.randrange(3)}.example/")
-            case 1 | 2:
+            case 1:
+                held.append(office.claim_at_once(draw.randint(1, 9)))
+            case 2:
                 held.append(await office.claim(draw.randint(1, 9)))
             case 3 if held:
                 parcels, status = held.pop(draw.randrange(len(held))), draw.choice((200, 500))
