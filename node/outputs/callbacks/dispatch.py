@@ -31,7 +31,7 @@ from node.outputs.callbacks.deliveries import (
 )
 from node.outputs.callbacks.limits import UNMARKED_ENTRIES_MAX
 from node.outputs.callbacks.queues import Held, Item, Schedule
-from node.outputs.callbacks.records import MARK, MARK_KEY, signing_keys
+from node.outputs.callbacks.records import MARK, MARK_KEY, SendingSettings
 from node.service import sources
 from node.service.api_keys.keys import API_KEY, BUSINESS_ACCOUNT
 from node.service.operations import stored as operations
@@ -88,6 +88,7 @@ class Dispatcher:
     def __init__(self, shared: CallbackContext, term: int) -> None:
         self._shared, self._view, self._store = shared, shared.view, shared.view.store
         self._term, self._job = term, shared.view.cached(Jobs)["callbacks"]
+        self._settings = SendingSettings(shared.view)
         self.schedule = Schedule(self._store)
         self.writer = DeliveryWriter(shared.view, shared.admission, term, self._on_written)
         self._intake = Intake(self._store, shared.causes, self.schedule, self.writer)
@@ -144,7 +145,8 @@ class Dispatcher:
 
     def parcels(self, room: int, room_for_slow: int) -> list[pb.Parcel]:
         now_ns, size, parcels = self._view.time_ns(), 0, []
-        keys_of, is_off = cache(partial(signing_keys, self._view)), cache(partial(records.is_switched_off, self._store))
+        self._settings.refresh()
+        keys_of, is_off = cache(partial(self._settings.signing_keys, now_ns=now_ns)), self._settings.is_switched_off
         for item in self._due(now_ns, min(room, limits.CLAIM_PARCELS_MAX), room_for_slow):
             business, operation = item.receiver.outbox.business, None
             if isinstance(item, Held):

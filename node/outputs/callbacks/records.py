@@ -10,7 +10,7 @@ import asyncio
 import hashlib
 import hmac
 from base64 import b64encode
-from functools import partial
+from functools import lru_cache, partial
 
 from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.raft.v1 import raft_pb2
@@ -24,7 +24,7 @@ from node.service.limits import NAMES_REMEMBERED_MAX
 from node.service.payments.view import LedgerView
 from node.service.records.codecs import BYTES_KEY, NUMBER_KEY, TEXT_KEY, prefixed_proto
 from node.service.records.record_type import RecordType, RecordVersion, always, never
-from node.service.settings.key_ring import KeyRing
+from node.service.settings.key_ring import PIN_KEY_FINGERPRINT, KeyRing
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.personal_data import Fields
 
@@ -32,6 +32,7 @@ AUTHOR = "kibubu"
 MERCHANTS = {int(AccountKind.TILL): "till", int(AccountKind.PAYBILL): "paybill"}
 RETURNS = (PaymentKind.REVERSAL, PaymentKind.REFUND)  # a shop would mistake its own returned money for a sale
 ONE_URL_FOR_BOTH = "must differ from the confirmation URL while validation is on"
+_SETTINGS_REMEMBERED_MAX = 4_096
 _PURPOSE = b"kibubu: signs callbacks\0"  # No other use of the PIN key has this prefix.
 
 
@@ -146,6 +147,27 @@ def signing_keys(view: LedgerView, business: str) -> dict[bytes, int]:
     if view.time_ns() < (end_ns := salts.previous_expire_time_ns):
         ends_ns[hmac.digest(view.key_ring.at(previous_ns), start + salts.previous, "sha256")] = end_ns
     return ends_ns
+
+
+class SendingSettings:
+    """Caches the signing keys and the switched-off URLs, which every claim needs. Call `refresh` before each claim."""
+
+    def __init__(self, view: LedgerView) -> None:
+        self._view = view
+        self._version: object = None
+        self._keys = lru_cache(_SETTINGS_REMEMBERED_MAX)(partial(signing_keys, view))
+        self.is_switched_off = lru_cache(_SETTINGS_REMEMBERED_MAX)(partial(is_switched_off, view.store))
+
+    def refresh(self) -> None:
+        kinds = SALTS.name, SWITCH.name, PIN_KEY_FINGERPRINT.name
+        version = self._view.key_ring.all, *map(self._view.store.kind_version, kinds)
+        if version != self._version:
+            self._version = version
+            self._keys.cache_clear()
+            self.is_switched_off.cache_clear()
+
+    def signing_keys(self, business: str, now_ns: int) -> list[bytes]:
+        return [key for key, end_ns in self._keys(business).items() if not end_ns or now_ns < end_ns]
 
 
 async def first_salts(store: LedgerStore, ring: KeyRing, business: str) -> list[raft_pb2.Command]:

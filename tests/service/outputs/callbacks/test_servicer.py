@@ -78,6 +78,10 @@ async def test_two_secrets_sign_for_a_day_and_none_is_in_the_log(office: Office)
     log = b"".join(batch.entry for batch in office.store.export(1, office.store.applied_position, 1 << 30))
     assert not any(secret in log for secret in (*keys, b"whsec_"))
     assert len((await office.call("ChangeSigningSecret", request_id=b"2", overlap_s=0)).secrets) == 1
+    office.end_operations()
+    (parcel,) = await office.drain()
+    assert len(parcel.signing_keys) == 1
+    assert parcel.signing_keys[0] not in keys
 
 
 @pytest.mark.parametrize("above", [0, 1])
