@@ -29,7 +29,7 @@ from node.storage.books.personal_data import Fields
 
 Named = Operation | Consent | Bill | BatchRow | StoredConsent | StoredBill | StoredBatchPart
 N = TypeVar("N", bound=Named)
-_CUSTOMER = int(AccountKind.CUSTOMER)
+_CUSTOMER, _KIND = int(AccountKind.CUSTOMER), int(Column.KIND)
 _NOTES = (
     "order.change_account.status_note", "order.change_account.holder_note",
     "account.status_note", "account.holder.note",
@@ -39,17 +39,28 @@ _NOTES = (
 def is_looked_up(store: LedgerStore, account: int) -> bool:
     """Return whether records omit this account's name. During an upgrade they keep it, because older nodes need it."""
     exists = 0 < account <= store.accounts_total
-    return exists and store.rules >= SAFEGUARDS and store.columns.item(account, Column.KIND) == _CUSTOMER
+    return exists and store.rules >= SAFEGUARDS and store.columns.item(account, _KIND) == _CUSTOMER
+
+
+def _looked_up(store: LedgerStore, record: Named) -> list[Party]:
+    """Return the record's parties for which `is_looked_up` holds."""
+    if store.rules < SAFEGUARDS:
+        return []
+    total, item = store.accounts_total, store.columns.item
+    return [one for one in _parties(record) if 0 < (at := one.account_number) <= total and item(at, _KIND) == _CUSTOMER]
 
 
 def without_names(store: LedgerStore, record: N) -> N:
     """Return the record as it is stored. The argument is not changed."""
     copy = type(record)()
     copy.CopyFrom(record)  # type: ignore[arg-type]
-    for party in _parties(copy):
-        if party.name and is_looked_up(store, party.account_number):
-            party.name = ""
-    if isinstance(copy, Operation) and is_looked_up(store, copy.account.party.account_number):
+    for party in _looked_up(store, copy):
+        party.name = ""
+    if (
+        isinstance(copy, Operation)
+        and copy.HasField("account")
+        and is_looked_up(store, copy.account.party.account_number)
+    ):
         copy.account.name = ""
     return copy
 
@@ -61,16 +72,19 @@ def current_name(view: LedgerView, party: Party) -> str:
 
 def add_names(view: LedgerView, record: N) -> N:
     """Put the customers' current names into a record, and return it. They replace any that were stored."""
-    for party in _parties(record):
-        if is_looked_up(view.store, party.account_number):
-            party.name = view.parties.name_of(party.account_number)
-    if isinstance(record, Operation) and is_looked_up(view.store, record.account.party.account_number):
+    for party in _looked_up(view.store, record):
+        party.name = view.parties.name_of(party.account_number)
+    if (
+        isinstance(record, Operation)
+        and record.HasField("account")
+        and is_looked_up(view.store, record.account.party.account_number)
+    ):
         record.account.name = record.account.party.name
     return record
 
 
 def customers_in(store: LedgerStore, operation: Operation) -> list[int]:
-    return [party.account_number for party in _parties(operation) if is_looked_up(store, party.account_number)]
+    return [party.account_number for party in _looked_up(store, operation)]
 
 
 def remove_payer_name(store: LedgerStore, delivery: Delivery) -> None:
