@@ -20,6 +20,7 @@ from node.ledger.entry import encode_entry
 from node.ledger.generation import Generation, entry_of
 from node.ledger.statuses import FraudDecision, Question
 from node.outputs.feed.events import FeedReader
+from node.payments.plan import Leg, derived_id, pack_chain
 from node.payments.tariffs import DatedTariffs, tariff_of
 from node.products.airtime.jobs import AirtimeRunner, SimulatedProvider
 from node.products.rails import terms
@@ -310,6 +311,18 @@ async def test_long_queue_is_not_read_again_for_each_check_or_decision(exchange:
         await exchange.approve(await exchange.propose(3, pb.RESOLUTION_REFUND))
     assert {call.args[1].payment_id for call in payments_read.call_args_list} == {3}
     assert (settings_read.call_count, len(await exchange.in_review())) == (1, 9)
+
+
+@pytest.mark.parametrize("purpose", ["end", "partner-discount"])
+async def test_batch_is_settled_in_one_entry_although_a_transfer_id_is_used_up(exchange: Exchange, purpose) -> None:
+    for number in (1, 2, 3):
+        await exchange.buy(number)
+    await exchange.claim()
+    await exchange.leader.admission.submit(transfers=pack_chain(derived_id(2, purpose), [Leg(1, 1, 1, 1, 404)]))
+    before, settled = exchange.node.store.applied_position, {"outcome": pb.OUTCOME_SETTLED, "discount_minor": 10}
+    await exchange.engine.report([pb.Report(payment_id=raw(one), partner="alpha", **settled) for one in (1, 2, 3)])
+    assert exchange.money() == (3 * PRICE_MINOR, 3 * (PRICE_MINOR - 10))
+    assert exchange.node.store.applied_position == before + 1
 
 
 async def test_partners_answer_overrides_a_pending_resolution(sent: Exchange) -> None:
