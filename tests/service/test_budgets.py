@@ -41,7 +41,7 @@ BUDGETS = {
     "save": (1, 0, 55, 33),
     "overdraft": (1, 0, 73, 58),
     "airtime": (4, 120, 410, 50),
-    "request": (5, 207, 820, 105),
+    "request": (4, 165, 700, 105),
 }
 
 
@@ -108,14 +108,13 @@ class Platform:
     async def call_back(self):
         await self.bank.business.operations.rounds.settle()
         self.callbacks.poll()
-        await self.callbacks.writer.flush()
         delivered = 0
         while parcels := self.callbacks.parcels(COUNT, COUNT):
             delivered += len(parcels)
             for parcel in parcels:
                 attempt = {"method": "POST", "url": URL, "status": 200, "body": b"{}"}
                 self.callbacks.report(callbacks_pb2.Report(ticket=parcel.ticket, attempt=attempt))
-        await self.callbacks.writer.flush()
+        await self.callbacks.flush()
         assert delivered == COUNT
 
 

@@ -101,12 +101,18 @@ class _Encrypting:
     def __init__(self, store: LedgerReader, keys: LedgerKeys, unapplied: WeakValueDictionary[bytes, NewKey]) -> None:
         self._personal, self._keys, self._unapplied = store.personal, keys, unapplied
         self.new_keys: dict[bytes, NewKey] = {}
+        self._of_accounts: dict[int, tuple[bytes, bytes | None]] = {}  # A record often has several texts of one person.
 
     def key_id_of_account(self, account_number: int) -> bytes:
         return self._personal.key_id_of_account(self._keys, account_number)
 
     def of_account(self, account_number: int, text: str) -> str:
-        return self.encrypt(self.key_id_of_account(account_number), text) if text else ""
+        if not text:
+            return ""
+        if account_number not in self._of_accounts:
+            key_id, key = self._personal.key_of_account(self._keys, account_number)
+            self._of_accounts[account_number] = key_id, key or self._key(key_id)
+        return _encrypted(*self._of_accounts[account_number], text)
 
     def of_registration(self, request_id: bytes, text: str) -> str:
         if account_number := self._personal.account_opened_by(request_id) if text else 0:
@@ -114,11 +120,18 @@ class _Encrypting:
         return self.encrypt(self._personal.key_id_of_registration(self._keys, request_id), text) if text else ""
 
     def encrypt(self, key_id: bytes, text: str) -> str:
+        return _encrypted(key_id, self._key(key_id), text)
+
+    def _key(self, key_id: bytes) -> bytes | None:
+        """Return the key with this ID, which is created if it is new, or None if it is destroyed or lost."""
         wrapped = self._personal.wrapped_key(key_id)
         if wrapped is None:
             new = self._unapplied.get(key_id) or NewKey(key_id)
             new.wrapped = self._keys.wrap(new.key)  # The master key may have been rotated since the key's first use.
             self._unapplied[key_id] = self.new_keys[key_id] = new
-            return encrypt(key_id, new.key, text)
-        key = self._keys.unwrap(wrapped)
-        return encrypt(key_id, key, text) if key is not None else encrypted_text.pack(key_id)
+            return new.key
+        return self._keys.unwrap(wrapped)
+
+
+def _encrypted(key_id: bytes, key: bytes | None, text: str) -> str:
+    return encrypt(key_id, key, text) if key is not None else encrypted_text.pack(key_id)

@@ -192,12 +192,16 @@ class PersonalData:
 
     def key_id_of_account(self, keys: LedgerKeys, account_number: int) -> bytes:
         """Return the ID of the key that encrypts the account's name, or of the key that it will get."""
+        return self.key_of_account(keys, account_number)[0]
+
+    def key_of_account(self, keys: LedgerKeys, account_number: int) -> tuple[bytes, bytes | None]:
+        """Return `key_id_of_account`, and the key itself if it encrypts the account's name and may be used."""
         profile = self._stored.stored_profile(account_number)
         if profile is not None and (parts := encrypted_text.unpack(profile.name)) is not None:
             wrapped = self._stored.customer_key(parts[0])
-            if wrapped == b"" or (wrapped and keys.unwrap(wrapped)):
-                return parts[0]
-        return keys.hash("account", b"%d/%d" % (account_number, self._stored.created_ns(account_number)))
+            if (key := keys.unwrap(wrapped or b"")) or wrapped == b"":
+                return parts[0], key if parts[0] not in self._undone_keys else None
+        return keys.hash("account", b"%d/%d" % (account_number, self._stored.created_ns(account_number))), None
 
     def key_id_of_registration(self, keys: LedgerKeys, request_id: bytes) -> bytes:
         """Return the ID of the key that a registration has until it opens an account, which then keeps that key."""
