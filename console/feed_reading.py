@@ -76,4 +76,6 @@ class LeaderMarks:
         times_ns = [time_ns for position, time_ns in self._marks if position < page.next_position]
         if page.next_position > page.applied_position:
             times_ns.append(page.applied_timestamp_ns - 1)
-        return max([0, *times_ns, *(event.timestamp_ns - 1 for event in page.events[-1:])])
+        events_ns = [event.timestamp_ns for event in page.events[-1:]]
+        events_ns += page.brief_payments.timestamp_ns[-1:] + page.brief_transfers.timestamp_ns[-1:]
+        return max([0, *times_ns, *(time_ns - 1 for time_ns in events_ns)])

@@ -63,10 +63,10 @@ class Check:
     async def start(self) -> None:
         """Load what the check has stored."""
 
-    async def prepare(self, events: Sequence[feed_pb2.Event]) -> Write | None:
+    async def prepare(self, pages: Sequence[feed_pb2.FollowResponse]) -> Write | None:
         """Examine the next payments and notices, and return what to write in the transaction that moves the cursor.
 
-        Payments are brief (see FollowRequest.all_brief). While the ledger is idle, `events` is empty every two seconds.
+        Read the payments with `feed_rows.payments_in`. While the ledger is idle, a page arrives every two seconds.
         """
         return None
 
@@ -212,8 +212,7 @@ class Worker:
         self, checks: Sequence[Check], pages: Sequence[feed_pb2.FollowResponse], start: tuple[int, int]
     ) -> tuple[int, int]:
         """Examine and commit pages that begin at `start`, and return where the next page begins."""
-        events = [event for page in pages for event in page.events]
-        writes = [await check.prepare(events) for check in checks]
+        writes = [await check.prepare(pages) for check in checks]
         end, as_of_ns = (pages[-1].next_position, pages[-1].next_offset), max(map(self._marks.complete_until_ns, pages))
 
         def commit() -> None:

@@ -122,7 +122,7 @@ class Follower:
         return cursor.position, cursor.offset
 
     async def _prepare(self, pages: Sequence[feed_pb2.FollowResponse]) -> writer.Batch:
-        numbers = await in_thread(writer.accounts_in, (event for page in pages for event in page.events))
+        numbers = await in_thread(writer.accounts_of, pages)
         if max(numbers, default=0) > self._accounts or time.monotonic() >= self._accounts_read_s + POLL_EVERY_S:
             await self._read_accounts()
         return await in_transaction(self._index.reading(_PREPARE_S_MAX), writer.prepare, pages, numbers)

@@ -17,6 +17,7 @@ from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_OVERDRAFT_REPAYMENT
 
 from console.database.columns import among, storable, upsert
 from console.database.engine import is_postgres
+from console.feed_rows import PaymentRow, TransferRow, payments_in, transfers_in
 from console.index import name_search, tables
 from console.index.name_search import KEYS, EncryptedName
 from console.index.tables import HOUR_NS, accounts, payments, place_of
@@ -184,6 +185,15 @@ def accounts_in(events: Iterable[feed.Event]) -> set[int]:
     return numbers
 
 
+def accounts_of(pages: Sequence[feed.FollowResponse]) -> set[int]:
+    """Return the accounts in the pages' events and columns."""
+    numbers = accounts_in(event for page in pages for event in page.events)
+    for page in pages:
+        paid, moved = page.brief_payments, page.brief_transfers
+        numbers.update(paid.payer_account[:], paid.payee_account[:], moved.debit_account[:], moved.credit_account[:])
+    return numbers
+
+
 def prepare(db: sa.Connection, pages: Sequence[feed.FollowResponse], numbers: Collection[int]) -> Batch:
     """Turn consecutive pages into rows. `numbers` are the pages' accounts, which the index must already have.
 
@@ -192,13 +202,13 @@ def prepare(db: sa.Connection, pages: Sequence[feed.FollowResponse], numbers: Co
     known = sa.select(accounts.c.number, accounts.c.kind, accounts.c.handle)
     found = db.execute(known.where(among(db, accounts.c.number, numbers))).all() if numbers else []
     batch = Batch({number: (kind, handle) for number, kind, handle in found}, pages[-1])
+    for payment in payments_in(pages):
+        batch.add_payment(payment)
+    for transfer in transfers_in(pages):
+        batch.add_transfer(transfer)
     for page in pages:
         for event in page.events:
-            if (what := event.WhichOneof("what")) == "transfer":
-                batch.add_transfer(event)
-            elif what == "payment":
-                batch.add_payment(event)
-            elif what == "erasure":
+            if (what := event.WhichOneof("what")) == "erasure":
                 batch.erasures.append((event.erasure.account_number, place_of(event.position, event.offset), False))
             elif what == "copy":
                 batch.add_copy(event)
@@ -238,58 +248,52 @@ class Batch:
         day = clock_of(event.account.currency).day_number(event.timestamp_ns)
         self._uses.setdefault((day, event.account.account_number), [0])
 
-    def add_payment(self, event: feed.Event) -> None:
-        details = event.payment
-        payment, outcome, state = details.payment, details.outcome, details.state
-        if outcome.duplicate:
-            return
-        place, time_ns = place_of(event.position, event.offset), event.timestamp_ns
+    def add_payment(self, payment: PaymentRow) -> None:
+        place, time_ns, state = place_of(payment.position, payment.offset), payment.timestamp_ns, payment.state
         ledger = self._ledger(payment.currency)
         kind, amount_minor = payment.kind, payment.amount_minor
         if state in _ENDS:
             self._ends.setdefault(payment.payment_id, {"state": state, "end_place": place, "end_ns": time_ns})
         else:
             self._payments.append(_Payment(
-                place, time_ns, details.payer_account, details.payee_account, amount_minor, ledger, kind, state,
-                outcome.status, payment.payment_id, outcome.receipt, storable(payment.reference),
-                payment.original_payment_id or None, details.payee_amount_minor if kind == _ABROAD else None,
+                place, time_ns, payment.payer_account, payment.payee_account, amount_minor, ledger, kind, state,
+                payment.status, payment.payment_id, payment.receipt, storable(payment.reference),
+                payment.original_payment_id or None, payment.payee_amount_minor if kind == _ABROAD else None,
             ))  # fmt: skip
         if state == feed.PAYMENT_STATE_HELD and kind not in _NOT_BY_PAYER:
-            self._uses.setdefault((self._day(ledger, time_ns), details.payer_account), [0])
+            self._uses.setdefault((self._day(ledger, time_ns), payment.payer_account), [0])
         elif state in PAID:
             day = self._day(ledger, time_ns)
             if kind not in _NOT_BY_PAYER:
-                self._uses[day, details.payer_account][0] += 1
-            if kind in _CASH_FROM_PAYEE and self._accounts[details.payee_account][0] == _AGENT:
-                self._uses[day, details.payee_account][0] += 1
-            if state == feed.PAYMENT_STATE_RELEASED and outcome.payee_fee_minor:  # its transfers have another code
-                self._deductions[ledger, day, kind][0] += outcome.payee_fee_minor
+                self._uses[day, payment.payer_account][0] += 1
+            if kind in _CASH_FROM_PAYEE and self._accounts[payment.payee_account][0] == _AGENT:
+                self._uses[day, payment.payee_account][0] += 1
+            if state == feed.PAYMENT_STATE_RELEASED and payment.payee_fee_minor:  # its transfers have another code
+                self._deductions[ledger, day, kind][0] += payment.payee_fee_minor
             sums = self._revenue[ledger, day, kind]
             sums[_COUNT] += 1
             sums[_AMOUNT] += amount_minor
             if kind in RETURNS:
-                if self._accounts[details.payer_account][0] in _MERCHANTS:
-                    self._takings[details.payer_account, day][2] += amount_minor
-            elif self._accounts[details.payee_account][0] in _MERCHANTS:
+                if self._accounts[payment.payer_account][0] in _MERCHANTS:
+                    self._takings[payment.payer_account, day][2] += amount_minor
+            elif self._accounts[payment.payee_account][0] in _MERCHANTS:
                 if kind == _ABROAD:
-                    day = self._day(self._ledger(details.payee_currency), time_ns)
-                sums = self._takings[details.payee_account, day]
+                    day = self._day(self._ledger(payment.payee_currency), time_ns)
+                sums = self._takings[payment.payee_account, day]
                 sums[0] += 1
-                sums[1] += details.payee_amount_minor if kind == _ABROAD else amount_minor
+                sums[1] += payment.payee_amount_minor if kind == _ABROAD else amount_minor
 
-    def add_transfer(self, event: feed.Event) -> None:
-        stored = event.transfer
-        transfer, result = stored.transfer, stored.result
-        if result.status or result.duplicate or transfer.flags & _MOVES_NOTHING:
+    def add_transfer(self, transfer: TransferRow) -> None:
+        if transfer.flags & _MOVES_NOTHING:
             return
         ledger, amount_minor, code = transfer.ledger, transfer.amount_minor, transfer.code
-        day, payment_kind = self._day(ledger, event.timestamp_ns), event.payment_kind
+        day, payment_kind = self._day(ledger, transfer.timestamp_ns), transfer.payment_kind
         debit, credit = transfer.debit_account, transfer.credit_account
         if code == _PAYEE_FEE and payment_kind:
             self._deductions[ledger, day, payment_kind][0] += amount_minor
         for number, other, side, change_minor, balance_minor in (
-            (debit, credit, _DEBITS, -amount_minor, result.debit_balance_minor),
-            (credit, debit, _CREDITS, amount_minor, result.credit_balance_minor),
+            (debit, credit, _DEBITS, -amount_minor, transfer.debit_balance_minor),
+            (credit, debit, _CREDITS, amount_minor, transfer.credit_balance_minor),
         ):
             kind, handle = self._accounts[number]
             is_holder = kind in _HOLDERS
@@ -300,7 +304,7 @@ class Batch:
             if is_holder or (kind in _SAVINGS and not handle):
                 self._balances[number, day] = (balance_minor,)
             elif kind == AccountKind.ISSUANCE:
-                self._add_issue(event, day, -change_minor, other)
+                self._add_issue(transfer, day, -change_minor, other)
             elif not payment_kind:
                 continue  # a manual sweep of the accounts below does not reduce revenue
             elif kind in _EARNED:
@@ -311,13 +315,12 @@ class Batch:
                 sums[0] += side == _DEBITS
                 sums[1] -= change_minor
 
-    def _add_issue(self, event: feed.Event, day: int, amount_minor: int, account: int) -> None:
-        transfer = event.transfer.transfer
+    def _add_issue(self, transfer: TransferRow, day: int, amount_minor: int, account: int) -> None:
         is_interest = transfer.code == CODE_INTEREST  # all shares of a day form one entry
         key = f"{transfer.ledger}-{day}-{transfer.narrative}" if is_interest else transfer.id.hex()
         first = {
             "id": key, "ledger": transfer.ledger, "day": day, "amount_minor": 0, "text": transfer.narrative,
-            "account": 0 if is_interest else account, "place": place_of(event.position, event.offset),
+            "account": 0 if is_interest else account, "place": place_of(transfer.position, transfer.offset),
         }  # fmt: skip
         self._issues.setdefault(key, first)["amount_minor"] += amount_minor
 

@@ -8,7 +8,7 @@ from console.access.roster import Roster
 from console.index import writer
 from kibubu_client.errors import InvalidRequestError
 from kibubu_client.reasons import METADATA
-from tests.console.index.watched import take
+from tests.console.index.watched import take_pages
 from tests.service.outputs.audit.bank import Bank
 from tests.service.street import AbortedError
 
@@ -42,16 +42,16 @@ class Office:
 
     def index(self):
         """Put everything that has happened into the empty search index."""
-        store, position, offset, events = self.bank.store, 1, 0, []
+        store, position, offset, pages = self.bank.store, 1, 0, []
         while position <= store.applied_position:
             wanted = {"payments": True, "transfers": True, "notices": True, "all_brief": True}
             page = self.bank.feed.read(position, offset, store.applied_position, **wanted)
-            position, offset, events = page.position, page.offset, [*events, *page.events]
+            position, offset, pages = page.position, page.offset, [*pages, page.content]
         numbers = range(1, store.accounts_total + 1)
         accounts = self.run(self.bank.call("LookupAccounts", "review/review", account_numbers=numbers)).accounts
         with self.served.parts.index.writing() as db:
             writer.take_accounts(db, accounts)
-            take(db, events)
+            take_pages(db, pages)
 
     def close(self):
         async def stop():

@@ -15,6 +15,7 @@ from kibubu.feed.v1 import feed_pb2 as feed
 from kibubu.payments.v1 import payments_pb2 as payments
 
 from console.compliance.monitoring.thresholds import ENTRIES_MAX
+from console.feed_rows import payments_in
 from console.index.tables import place_of
 
 # A payment: its time in seconds, amount in minor units, other party, and place in the search index.
@@ -116,21 +117,15 @@ class Movement(NamedTuple):
     is_reversed: bool = False  # a partner has taken back a delivery that it had confirmed
 
 
-def movements_in(events: Iterable[feed.Event]) -> list[Movement]:
+def movements_in(pages: Iterable[feed.FollowResponse]) -> list[Movement]:
     """Return the movements, without refused and repeated payments."""
     found = []
-    for event in events:
-        details = event.payment  # empty for a notice
-        if (state := details.state) not in _MOVES_OR_RESERVES:
-            continue
-        payment, outcome = details.payment, details.outcome
-        kind, amount_minor = payment.kind, payment.amount_minor
-        payer, payee = details.payer_account, details.payee_account
-        if outcome.duplicate or kind in OWN_MOVES or not (amount_minor and payer and payee):
-            continue
-        is_converted = (letters := details.payee_currency) and letters != payment.currency
-        found.append(Movement(
-            event.timestamp_ns // 10**9, place_of(event.position, event.offset), kind, payer, payee, amount_minor,
-            details.payee_amount_minor if is_converted else amount_minor, state, outcome.position, details.is_reversed,
-        ))  # fmt: skip
+    for one in payments_in(pages):
+        payer, payee, amount_minor = one.payer_account, one.payee_account, one.amount_minor
+        if one.state in _MOVES_OR_RESERVES and one.kind not in OWN_MOVES and amount_minor and payer and payee:
+            payee_minor = amount_minor if one.payee_currency in ("", one.currency) else one.payee_amount_minor
+            found.append(Movement(
+                one.timestamp_ns // 10**9, place_of(one.position, one.offset), one.kind, payer, payee, amount_minor,
+                payee_minor, one.state, one.payment_position, one.is_reversed,
+            ))  # fmt: skip
     return found

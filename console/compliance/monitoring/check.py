@@ -17,7 +17,7 @@ from console.compliance.monitoring.thresholds import versions
 from console.compliance.worker import Check, Write
 from console.database.engine import Database
 from console.database.tables.compliance import monitoring_state as log
-from console.index.tables import place_of
+from console.index.tables import place_of, position_and_offset
 from kibubu_shared.process.tasks import in_thread
 
 VALUES_IN_ROW_MAX = 2_000
@@ -116,14 +116,15 @@ class TransactionMonitoring(Check):
         """Note the restore. Each record drops its lost payments when it is next used."""
         self._log.update({_RESTORES: _ENCODER.encode([*self._restores, place_of(position, 0)])})(db)
 
-    async def prepare(self, events: Sequence[feed_pb2.Event]) -> Write | None:
+    async def prepare(self, pages: Sequence[feed_pb2.FollowResponse]) -> Write | None:
         touched, now_ns = _Touched(self._log.values, self._restores), self.worker.time_ns()
-        movements, unknown = await in_thread(_read, events, touched, now_ns // 10**9 - LOOK_UP_EVERY_S)
+        movements, unknown = await in_thread(_read, pages, touched, now_ns // 10**9 - LOOK_UP_EVERY_S)
         if not movements:
             return None
+        position, _ = position_and_offset(movements[-1].place)
         for at in range(0, len(unknown), _ACCOUNTS_IN_CALL_MAX):
             numbers = unknown[at : at + _ACCOUNTS_IN_CALL_MAX]
-            owners = {one.account_number: one for one in await self.owners_of(numbers, events[-1].position)}
+            owners = {one.account_number: one for one in await self.owners_of(numbers, position)}
             for number in numbers:
                 _describe(touched, number, owners.get(number), now_ns // 10**9)
         return await in_thread(self._apply, movements, touched, now_ns)
@@ -148,9 +149,11 @@ class TransactionMonitoring(Check):
         return write
 
 
-def _read(events: Sequence[feed_pb2.Event], touched: _Touched, fresh_from_s: int) -> tuple[list[Movement], list[int]]:
-    """Return the events' movements, and those of their accounts that must be looked up."""
-    movements = movements_in(events)
+def _read(
+    pages: Sequence[feed_pb2.FollowResponse], touched: _Touched, fresh_from_s: int
+) -> tuple[list[Movement], list[int]]:
+    """Return the pages' movements, and those of their accounts that must be looked up."""
+    movements = movements_in(pages)
     accounts = {account for one in movements for account in (one.payer, one.payee)}
     return movements, sorted(account for account in accounts if touched[account].looked_up_s <= fresh_from_s)
 

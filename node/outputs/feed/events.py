@@ -10,6 +10,7 @@ entries, and then builds the ordinary events together. single_events.py builds t
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from typing import Any
 
 import numpy as np
 from kibubu.feed.v1 import feed_pb2
@@ -74,8 +75,14 @@ class Page:
         return self.content.events[:]
 
     @property
+    def event_count(self) -> int:
+        """The number of events, including those in columns."""
+        in_columns = self.content.plain, self.content.brief_payments, self.content.brief_transfers
+        return len(self.content.events) + sum(len(one.position) for one in in_columns)
+
+    @property
     def has_content(self) -> bool:
-        return bool(self.content.events or self.content.plain.position or self.content.screening.ListFields())
+        return bool(self.event_count or self.content.screening.ListFields())
 
 
 class FeedReader:
@@ -166,13 +173,19 @@ class _PageBuilder:
         if self._payments:
             self._build_payments(selections.payments_in(self._payments))
         if self._transfers:
-            transfers = selections.transfers_in(self._transfers)
-            columns = vectorised_events.transfer_event_columns(self._store, transfers)
-            self._add_all(transfers.references, np.concatenate(self._transfer_offsets), transfers.times_ns, columns)
+            self._build_transfers(selections.transfers_in(self._transfers), np.concatenate(self._transfer_offsets))
         if self._ends:
             self._build_endings(selections.transfers_in(self._ends), np.concatenate(self._end_offsets))
         self._events.sort()
         self._page.content.MergeFromString(b"".join([event for _, _, event in self._events]))
+
+    def _build_transfers(self, transfers: selections.Transfers, offsets: Int64s) -> None:
+        places = _places(transfers.references, offsets, transfers.times_ns)
+        if self._all_brief:
+            columns = vectorised_events.brief_transfer_columns(self._store, transfers)
+            _extend(self._page.content.brief_transfers, {**places, **columns})
+        else:
+            self._add_all({**places, **vectorised_events.transfer_event_columns(self._store, transfers)})
 
     def _build_payments(self, payments: Payments) -> None:
         is_left = vectorised_events.are_ordinary_payments(self._store, payments)
@@ -185,14 +198,18 @@ class _PageBuilder:
                 self._add_payments(payments, is_plain, brief=True)
             elif is_plain.any():
                 self._page.content.plain.CopyFrom(PaymentColumns(self._view, payments.only(is_plain)).plain())
-        self._add_payments(payments, is_left, brief=self._all_brief)
+        self._add_payments(payments, is_left, brief=False)
 
     def _add_payments(self, payments: Payments, is_wanted: Records, *, brief: bool) -> None:
         if is_wanted.any():
             payments = payments.only(is_wanted)
             columns, references = PaymentColumns(self._view, payments), payments.references
-            content = {"payment": columns.brief() if brief else columns.full(payments.outcomes)}
-            self._add_all(references, references & OFFSET_MASK, payments.times_ns, content, is_full=not brief)
+            places = _places(references, references & OFFSET_MASK, payments.times_ns)
+            if self._all_brief:
+                _extend(self._page.content.brief_payments, places | columns.brief_columns())
+            else:
+                event = columns.brief() if brief else columns.full(payments.outcomes)
+                self._add_all(places | {"payment": event}, is_full=not brief)
 
     def _build_endings(self, ends: selections.Transfers, offsets: Int64s) -> None:
         """Add an event for each post or void of a payment's first leg."""
@@ -216,18 +233,17 @@ class _PageBuilder:
         if len(firsts := firsts[is_ordinary]):
             columns = PaymentColumns(self._view, payments.only(is_ordinary))
             end_legs = chains[is_ordinary[payments.owners]]
-            event = columns.brief() if self._all_brief else columns.full(ends.outcomes[end_legs])
+            event = columns.brief_columns() if self._all_brief else columns.full(ends.outcomes[end_legs])
             is_posted = ends.records["flags"][firsts] & layout.POST
             event["state"] = np.where(is_posted, feed_pb2.PAYMENT_STATE_RELEASED, feed_pb2.PAYMENT_STATE_CANCELLED)
-            self._add_all(
-                ends.references[firsts], offsets[firsts], ends.times_ns[firsts], {"payment": event}, is_full=True
-            )
+            places = _places(ends.references[firsts], offsets[firsts], ends.times_ns[firsts])
+            if self._all_brief:
+                _extend(self._page.content.brief_payments, places | event)
+            else:
+                self._add_all(places | {"payment": event}, is_full=True)
 
-    def _add_all(
-        self, references: Int64s, offsets: Int64s, times_ns: Int64s, content: Columns, *, is_full: bool = False
-    ) -> None:
-        positions = references >> OFFSET_BITS
-        columns = {"position": positions, "offset": offsets, "timestamp_ns": times_ns, **content}
+    def _add_all(self, columns: Columns, *, is_full: bool = False) -> None:
+        positions, offsets = columns["position"], columns["offset"]
         events = serialised(feed_pb2.Event.DESCRIPTOR, len(offsets), columns, depth=1)
         if is_full and self._has_limits:
             for event in feed_pb2.FollowResponse.FromString(b"".join(events)).events:
@@ -240,6 +256,15 @@ class _PageBuilder:
             if self._has_limits:
                 add_remaining_limit(self._store, event)
             self._events.append(_item(event))
+
+
+def _places(references: Int64s, offsets: Int64s, times_ns: Int64s) -> dict[str, Any]:
+    return {"position": references >> OFFSET_BITS, "offset": offsets, "timestamp_ns": times_ns}
+
+
+def _extend(message: feed_pb2.BriefPayments | feed_pb2.BriefTransfers, columns: Columns) -> None:
+    for name, column in columns.items():
+        getattr(message, name).extend(column if isinstance(column, list) else column.tolist())
 
 
 def _item(event: feed_pb2.Event) -> tuple[int, int, bytes]:

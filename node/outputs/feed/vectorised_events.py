@@ -36,7 +36,8 @@ from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.selections import OFFSET_MASK, Payments, Transfers, ids_of, transfers_at
 
 _NO_ID = bytes(16)
-_NUMBERS = ("debit_account", "credit_account", "amount_minor", "reference", "timeout_s", "ledger", "code", "flags")
+_BRIEF_NUMBERS = ("debit_account", "credit_account", "amount_minor", "ledger", "code", "flags")
+_NUMBERS = (*_BRIEF_NUMBERS, "reference", "timeout_s")
 _BALANCES = ("debit_balance_minor", "debit_available_minor", "credit_balance_minor", "credit_available_minor")
 _IS_ORDINARY_KIND = table_of(
     kind for kind, one in KINDS.items() if not (one.reference_is_payment or one.ends_abroad or one.has_outside_party)
@@ -62,7 +63,6 @@ def transfer_event_columns(store: LedgerStore, transfers: Transfers) -> Columns:
     """Return the content of the events of ordinary transfers."""
     _fill_ends(store, transfers)
     records, references = transfers.records, transfers.references
-    narratives = records["narrative"].view("S32").tolist()
     transfer = {
         **{name: records[name] for name in _NUMBERS},
         **{
@@ -70,7 +70,7 @@ def transfer_event_columns(store: LedgerStore, transfers: Transfers) -> Columns:
             for name in ("group_id", "pending_id")
         },
         "id": ids_of(records),
-        "narrative": [one if one.isascii() else one.decode("utf-8", "replace").encode() for one in narratives],
+        "narrative": _narratives(records),
     }
     result = {
         "status_name": [b"ok"] * len(records), "position": references >> OFFSET_BITS,
@@ -78,6 +78,22 @@ def transfer_event_columns(store: LedgerStore, transfers: Transfers) -> Columns:
         **{name: transfers.outcomes[:, at] for at, name in enumerate(_BALANCES, layout.O_DEBIT_BALANCE)},
     }  # fmt: skip
     return {"payment_kind": transfers.payment_kinds, "transfer": {"transfer": transfer, "result": result}}
+
+
+def brief_transfer_columns(store: LedgerStore, transfers: Transfers) -> Columns:
+    """Return the columns of BriefTransfers, but for the events' places and times."""
+    _fill_ends(store, transfers)
+    records, outcomes = transfers.records, transfers.outcomes
+    return {
+        **{name: records[name] for name in _BRIEF_NUMBERS},
+        "payment_kind": transfers.payment_kinds, "id": ids_of(records), "narrative": _narratives(records),
+        "debit_balance_minor": outcomes[:, layout.O_DEBIT_BALANCE],
+        "credit_balance_minor": outcomes[:, layout.O_CREDIT_BALANCE],
+    }  # fmt: skip
+
+
+def _narratives(records: Records) -> list[str]:
+    return [one.decode("utf-8", "replace") if one else "" for one in records["narrative"].view("S32").tolist()]
 
 
 def _fill_ends(store: LedgerStore, transfers: Transfers) -> None:
@@ -121,6 +137,7 @@ class PaymentColumns:
         records, references = payments.records, payments.references
         self._positions, self._offsets = references >> OFFSET_BITS, references & OFFSET_MASK
         ledgers = records["ledger"].tolist()
+        self._states = np.where(records["status"], feed_pb2.PAYMENT_STATE_HELD, feed_pb2.PAYMENT_STATE_DONE)
         self._terms = [KINDS[kind] for kind in records["kind"].tolist()]
         self._currencies = [BY_NUMBER[ledger].letters for ledger in ledgers]
         self._receipts = view.store.receipts.of_entries(self._positions, self._offsets, payments.times_ns, ledgers)
@@ -138,13 +155,21 @@ class PaymentColumns:
         }  # fmt: skip
         outcome = {
             "position": self._positions, "receipt": self._receipts, "status": records["status"],
-            "payee_fee_minor": self._payee_fees_minor * (records["status"] != 0),
             **{field: tuple(map(packed_taxes, names, amounts)) for field, names, amounts in self._taxes()},
         }  # fmt: skip
         return {
-            "state": np.where(records["status"], feed_pb2.PAYMENT_STATE_HELD, feed_pb2.PAYMENT_STATE_DONE),
-            "payer_account": records["payer_account"], "payee_account": records["payee_account"],
+            "state": self._states, "payer_account": records["payer_account"], "payee_account": records["payee_account"],
             "payment": payment, "outcome": outcome,
+        }  # fmt: skip
+
+    def brief_columns(self) -> dict[str, Any]:
+        """Return the columns of BriefPayments, but for the events' places and times."""
+        records = self._records
+        return {
+            **{name: records[name] for name in ("kind", "payer_account", "payee_account", "amount_minor", "status")},
+            "state": self._states, "payment_id": ids_of(records), "currency": self._currencies,
+            "reference": self._references, "original_payment_id": self._originals(), "receipt": self._receipts,
+            "payee_fee_minor": self._payee_fees_minor, "payment_position": self._positions,
         }  # fmt: skip
 
     def full(self, outcomes: Int64s) -> dict[str, Any]:

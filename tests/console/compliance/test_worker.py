@@ -11,6 +11,7 @@ from console.compliance.worker import Check, Worker
 from console.compliance_supervisor import checked_until_ns
 from console.database.tables.compliance import compliance_cursor
 from console.feed_reading import ReadAhead
+from console.feed_rows import payments_in
 from kibubu_client import AheadOfLogError, TlsFiles
 from kibubu_client.leader import LeaderCaller
 from node.outputs.feed import servicer
@@ -61,12 +62,8 @@ async def caught_up(books, records):
 class Copying(Check):
     """Writes the position and amount of each payment into a table."""
 
-    async def prepare(self, events):
-        rows = [
-            {"at": one.position, "amount": one.payment.payment.amount_minor}
-            for one in events
-            if one.HasField("payment")
-        ]
+    async def prepare(self, pages):
+        rows = [{"at": one.position, "amount": one.amount_minor} for one in payments_in(pages)]
         return (lambda db: self.write(db, rows)) if rows else None
 
     def write(self, db, rows):

@@ -99,8 +99,8 @@ def test_a_callers_loss_is_held_returned_and_reimbursed_and_the_books_agree(offi
     assert found["Tie-out"]["Not part of a payment: Fraud reimbursements"] == [rest_minor / 100]
     books = finance.get("/books", **{"from": "2026-11-01"})
     assert re.search(r"Fraud hold 0.00 (\S+) \1 0.00 Fraud reimbursements 0.00 \S+ 2,000.00", books)
-    events = bank.feed.read(1, 0, bank.store.applied_position, payments=True, transfers=True, notices=True).events
-    assert [one.amount_minor for one in movements_in(events)] == [500_000, 300_000, 100_000]
+    page = bank.feed.read(1, 0, bank.store.applied_position, payments=True, transfers=True, notices=True).content
+    assert [one.amount_minor for one in movements_in([page])] == [500_000, 300_000, 100_000]
 
 
 def test_the_queue_begins_with_the_first_hold_to_expire_and_no_decision_is_replaced_unseen(office, scam):

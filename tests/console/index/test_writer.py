@@ -10,7 +10,9 @@ import numpy as np
 import pytest
 from kibubu.feed.v1 import feed_pb2 as feed
 from kibubu.ledger.v1 import ledger_pb2
+from msgspec.structs import replace
 
+from console.feed_rows import payments_in, transfers_in
 from console.index import queries, tables, writer
 from kibubu_shared.admin.vocabulary import AccountKind
 from node.ledger.entry import encode_entry
@@ -20,7 +22,7 @@ from node.ledger.statuses import TransferCode
 from node.outputs.feed import vectorised_events
 from node.payments.plan import Leg, pack_chain
 from node.products.treasury.terms import INTEREST_CODE as INTEREST
-from tests.console.index.watched import DAY_S, Watched, rows, take
+from tests.console.index.watched import DAY_S, Watched, rows, take, take_pages
 from tests.service.every_kind.test_every_kind import ROWS
 from tests.service.every_kind.ways import CUSTOMER
 from tests.service.leader import tariffs_with_stop
@@ -262,16 +264,18 @@ def test_an_account_is_found_by_its_new_name_alone(index):
 
 
 async def test_events_from_whole_columns_say_what_those_of_single_records_say(played, db, monkeypatch):
-    town, accounts, events = played
+    town, accounts, _ = played
+    pages = town.pages()
     monkeypatch.setattr(
         vectorised_events, "are_ordinary_transfers", lambda outcomes: np.zeros(len(outcomes), dtype=bool)
     )
-    whole = town.events(brief=False)
-    at = {(one.position, one.offset): one for one in whole}
-    shortened = [(brief, one) for brief in events if brief != (one := at.pop((brief.position, brief.offset)))]
-    assert {one.WhichOneof("what") for one in at.values()} <= {"overdraft", "pay_request"}
-    assert len({one.payment.payment.kind for _, one in shortened}) >= 8
-    for brief, one in shortened:
-        merged = feed.Event.FromString(one.SerializeToString() + brief.SerializeToString())
-        assert (brief.WhichOneof("what"), merged) == ("payment", one)
-    assert indexed(db, accounts, [whole]) == indexed(db, accounts, [events])
+    whole = town.pages(brief=False)
+    assert len({kind for page in pages for kind in page.brief_payments.kind}) >= 8
+    assert transfers_in(pages) == transfers_in(whole)
+    for brief, one in zip(payments_in(pages), payments_in(whole), strict=True):
+        is_converted = one.payee_currency not in ("", one.currency)
+        assert brief == one or (not is_converted and brief == replace(one, payee_amount_minor=0, payee_currency=""))
+    expected = indexed(db, accounts, [page.events for page in whole])
+    writer.take_accounts(db, accounts)
+    take_pages(db, pages)
+    assert contents(db) == expected

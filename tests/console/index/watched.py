@@ -26,7 +26,11 @@ def rows(db, query):
 
 
 def take(db, events):
-    writer.prepare(db, [feed_pb2.FollowResponse(events=events)], writer.accounts_in(events)).write(db, 0)
+    take_pages(db, [feed_pb2.FollowResponse(events=events)])
+
+
+def take_pages(db, pages):
+    writer.prepare(db, pages, writer.accounts_of(pages)).write(db, 0)
 
 
 class Watched(Town):
@@ -57,14 +61,17 @@ class Watched(Town):
         await COLUMNS[circumstance](scene)
         return case
 
-    def events(self, position=1, *, brief=True):
+    def events(self):
+        return [event for page in self.pages(brief=False) for event in page.events]
+
+    def pages(self, position=1, *, brief=True):
         reader, last = FeedReader(self.node.store, self.leader().view), self.node.store.applied_position
-        offset, events = 0, []
+        offset, pages = 0, []
         while position <= last:
             page = reader.read(position, offset, last, payments=True, transfers=True, notices=True, all_brief=brief)
             position, offset = page.position, page.offset
-            events += page.events
-        return events
+            pages.append(page.content)
+        return pages
 
     async def accounts(self):
         node, leader = self.node, self.leader()
@@ -75,5 +82,5 @@ class Watched(Town):
 
     async def indexed(self, db, position=1):
         writer.take_accounts(db, await self.accounts())
-        take(db, self.events(position))
+        take_pages(db, self.pages(position))
         return db

@@ -5,6 +5,7 @@ from datetime import date
 
 import pytest
 import sqlalchemy as sa
+from kibubu.feed.v1.feed_pb2 import FollowResponse
 
 from console.compliance.cases.alerts import alerts_of
 from console.compliance.monitoring.check import TransactionMonitoring
@@ -42,9 +43,9 @@ async def started(town, records):
     return check
 
 
-async def monitor(town, records, events):
-    """Check events as a worker does after a restart."""
-    if write := await (await started(town, records)).prepare(events):
+async def monitor(town, records, pages):
+    """Check pages as a worker does after a restart."""
+    if write := await (await started(town, records)).prepare(pages):
         with records.transaction() as db:
             write(db)
 
@@ -81,7 +82,7 @@ async def test_a_payment_counts_once_if_its_money_has_moved_and_stayed(town, way
         payment={"kind": "PAYMENT_KIND_SEND_MONEY", "amount_minor": 120_000, "currency": "KES"},
     ))  # fmt: skip
     with closing(eager(Records(None))) as records:
-        await monitor(town, records, [*town.events(), last])
+        await monitor(town, records, [*town.pages(), FollowResponse(events=[last])])
         places = place_of(first.position, first.offset), place_of(last.position, 0)
         assert [one.places for one in alerts(records)] == [places] * counts
 
@@ -93,7 +94,7 @@ async def test_sums_survive_a_restart_and_a_restore_removes_the_lost_payments(to
 
     async def pay_at(position):
         event.position = position
-        await monitor(town, records, [event])
+        await monitor(town, records, [FollowResponse(events=[event])])
 
     await pay_at(100)
     check = await started(town, records)

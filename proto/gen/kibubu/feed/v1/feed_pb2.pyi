@@ -348,10 +348,9 @@ class FollowRequest(_message.Message):
     from all events. This is much cheaper for both sides. An older node sends events.
     """
     all_brief: _builtins.bool
-    """Like `brief`, but also for savings, paid requests, and payments that are reserved for a partner or a stop window,
-    with the ends of those reservations. These keep their status and `original_payment_id`, and reserved ones the
-    payee's fee. No event has `payer_can_send_today_minor`, and the notices `overdraft` and `pay_request` may be
-    omitted. An older node ignores this field.
+    """Return most payments, ends of reservations and transfers in `brief_payments` and `brief_transfers` instead of as
+    events. This is the cheapest form for both sides. No event has `payer_can_send_today_minor`, and the notices
+    `overdraft` and `pay_request` may be omitted. An older node ignores this field.
     """
     screening: _builtins.bool
     """also return FollowResponse.screening; without `payments` and `transfers`, return neither"""
@@ -393,6 +392,8 @@ class FollowResponse(_message.Message):
     APPLIED_TIMESTAMP_NS_FIELD_NUMBER: _builtins.int
     PLAIN_FIELD_NUMBER: _builtins.int
     IS_LEADER_FIELD_NUMBER: _builtins.int
+    BRIEF_PAYMENTS_FIELD_NUMBER: _builtins.int
+    BRIEF_TRANSFERS_FIELD_NUMBER: _builtins.int
     SCREENING_FIELD_NUMBER: _builtins.int
     next_position: _builtins.int
     """the position at which to resume after processing this response"""
@@ -412,6 +413,14 @@ class FollowResponse(_message.Message):
         """in order; merge them with `events` by position and offset"""
 
     @_builtins.property
+    def brief_payments(self) -> Global___BriefPayments:
+        """in no order; sort them with `events` by position and offset"""
+
+    @_builtins.property
+    def brief_transfers(self) -> Global___BriefTransfers:
+        """likewise"""
+
+    @_builtins.property
     def screening(self) -> Global___Screening:
         """set in every response if it was requested, but never by an older node"""
 
@@ -425,11 +434,13 @@ class FollowResponse(_message.Message):
         applied_timestamp_ns: _builtins.int = ...,
         plain: Global___PlainPayments | None = ...,
         is_leader: _builtins.bool = ...,
+        brief_payments: Global___BriefPayments | None = ...,
+        brief_transfers: Global___BriefTransfers | None = ...,
         screening: Global___Screening | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["plain", b"plain", "screening", b"screening"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["brief_payments", b"brief_payments", "brief_transfers", b"brief_transfers", "plain", b"plain", "screening", b"screening"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_position", b"applied_position", "applied_timestamp_ns", b"applied_timestamp_ns", "events", b"events", "is_leader", b"is_leader", "next_offset", b"next_offset", "next_position", b"next_position", "plain", b"plain", "screening", b"screening"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_position", b"applied_position", "applied_timestamp_ns", b"applied_timestamp_ns", "brief_payments", b"brief_payments", "brief_transfers", b"brief_transfers", "events", b"events", "is_leader", b"is_leader", "next_offset", b"next_offset", "next_position", b"next_position", "plain", b"plain", "screening", b"screening"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -654,6 +665,170 @@ class PlainPayments(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PlainPayments: _TypeAlias = PlainPayments  # noqa: Y015
+
+@_typing.final
+class BriefPayments(_message.Message):
+    """Payment events in columnar form, without names and balances. None is refused, a duplicate or in two currencies. Each
+    field has one value for each event, equal to the field of the same name in the event.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    POSITION_FIELD_NUMBER: _builtins.int
+    OFFSET_FIELD_NUMBER: _builtins.int
+    TIMESTAMP_NS_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
+    PAYMENT_ID_FIELD_NUMBER: _builtins.int
+    KIND_FIELD_NUMBER: _builtins.int
+    PAYER_ACCOUNT_FIELD_NUMBER: _builtins.int
+    PAYEE_ACCOUNT_FIELD_NUMBER: _builtins.int
+    AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
+    CURRENCY_FIELD_NUMBER: _builtins.int
+    REFERENCE_FIELD_NUMBER: _builtins.int
+    ORIGINAL_PAYMENT_ID_FIELD_NUMBER: _builtins.int
+    STATUS_FIELD_NUMBER: _builtins.int
+    RECEIPT_FIELD_NUMBER: _builtins.int
+    PAYEE_FEE_MINOR_FIELD_NUMBER: _builtins.int
+    PAYMENT_POSITION_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def position(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def offset(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def timestamp_ns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def state(self) -> _containers.RepeatedScalarFieldContainer[Global___PaymentState.ValueType]: ...
+    @_builtins.property
+    def payment_id(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]: ...
+    @_builtins.property
+    def kind(self) -> _containers.RepeatedScalarFieldContainer[_payments_pb2.PaymentKind.ValueType]: ...
+    @_builtins.property
+    def payer_account(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def payee_account(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def amount_minor(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def currency(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def reference(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def original_payment_id(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]: ...
+    @_builtins.property
+    def status(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def receipt(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def payee_fee_minor(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def payment_position(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """Outcome.position, which precedes `position` for the end of a reservation"""
+
+    def __init__(
+        self,
+        *,
+        position: _abc.Iterable[_builtins.int] | None = ...,
+        offset: _abc.Iterable[_builtins.int] | None = ...,
+        timestamp_ns: _abc.Iterable[_builtins.int] | None = ...,
+        state: _abc.Iterable[Global___PaymentState.ValueType] | None = ...,
+        payment_id: _abc.Iterable[_builtins.bytes] | None = ...,
+        kind: _abc.Iterable[_payments_pb2.PaymentKind.ValueType] | None = ...,
+        payer_account: _abc.Iterable[_builtins.int] | None = ...,
+        payee_account: _abc.Iterable[_builtins.int] | None = ...,
+        amount_minor: _abc.Iterable[_builtins.int] | None = ...,
+        currency: _abc.Iterable[_builtins.str] | None = ...,
+        reference: _abc.Iterable[_builtins.str] | None = ...,
+        original_payment_id: _abc.Iterable[_builtins.bytes] | None = ...,
+        status: _abc.Iterable[_builtins.int] | None = ...,
+        receipt: _abc.Iterable[_builtins.str] | None = ...,
+        payee_fee_minor: _abc.Iterable[_builtins.int] | None = ...,
+        payment_position: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "currency", b"currency", "kind", b"kind", "offset", b"offset", "original_payment_id", b"original_payment_id", "payee_account", b"payee_account", "payee_fee_minor", b"payee_fee_minor", "payer_account", b"payer_account", "payment_id", b"payment_id", "payment_position", b"payment_position", "position", b"position", "receipt", b"receipt", "reference", b"reference", "state", b"state", "status", b"status", "timestamp_ns", b"timestamp_ns"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BriefPayments: _TypeAlias = BriefPayments  # noqa: Y015
+
+@_typing.final
+class BriefTransfers(_message.Message):
+    """Transfer events in columnar form. None is refused or a duplicate. Each field has one value for each event, equal to
+    the field of the same name in the event.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    POSITION_FIELD_NUMBER: _builtins.int
+    OFFSET_FIELD_NUMBER: _builtins.int
+    TIMESTAMP_NS_FIELD_NUMBER: _builtins.int
+    PAYMENT_KIND_FIELD_NUMBER: _builtins.int
+    ID_FIELD_NUMBER: _builtins.int
+    DEBIT_ACCOUNT_FIELD_NUMBER: _builtins.int
+    CREDIT_ACCOUNT_FIELD_NUMBER: _builtins.int
+    AMOUNT_MINOR_FIELD_NUMBER: _builtins.int
+    LEDGER_FIELD_NUMBER: _builtins.int
+    CODE_FIELD_NUMBER: _builtins.int
+    FLAGS_FIELD_NUMBER: _builtins.int
+    NARRATIVE_FIELD_NUMBER: _builtins.int
+    DEBIT_BALANCE_MINOR_FIELD_NUMBER: _builtins.int
+    CREDIT_BALANCE_MINOR_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def position(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def offset(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """Event.offset"""
+
+    @_builtins.property
+    def timestamp_ns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def payment_kind(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def id(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]: ...
+    @_builtins.property
+    def debit_account(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def credit_account(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def amount_minor(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def ledger(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def code(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def flags(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def narrative(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def debit_balance_minor(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def credit_balance_minor(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    def __init__(
+        self,
+        *,
+        position: _abc.Iterable[_builtins.int] | None = ...,
+        offset: _abc.Iterable[_builtins.int] | None = ...,
+        timestamp_ns: _abc.Iterable[_builtins.int] | None = ...,
+        payment_kind: _abc.Iterable[_builtins.int] | None = ...,
+        id: _abc.Iterable[_builtins.bytes] | None = ...,
+        debit_account: _abc.Iterable[_builtins.int] | None = ...,
+        credit_account: _abc.Iterable[_builtins.int] | None = ...,
+        amount_minor: _abc.Iterable[_builtins.int] | None = ...,
+        ledger: _abc.Iterable[_builtins.int] | None = ...,
+        code: _abc.Iterable[_builtins.int] | None = ...,
+        flags: _abc.Iterable[_builtins.int] | None = ...,
+        narrative: _abc.Iterable[_builtins.str] | None = ...,
+        debit_balance_minor: _abc.Iterable[_builtins.int] | None = ...,
+        credit_balance_minor: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["amount_minor", b"amount_minor", "code", b"code", "credit_account", b"credit_account", "credit_balance_minor", b"credit_balance_minor", "debit_account", b"debit_account", "debit_balance_minor", b"debit_balance_minor", "flags", b"flags", "id", b"id", "ledger", b"ledger", "narrative", b"narrative", "offset", b"offset", "payment_kind", b"payment_kind", "position", b"position", "timestamp_ns", b"timestamp_ns"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___BriefTransfers: _TypeAlias = BriefTransfers  # noqa: Y015
 
 @_typing.final
 class TaxColumn(_message.Message):
