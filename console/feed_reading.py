@@ -6,13 +6,14 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 from kibubu.feed.v1 import feed_pb2
 
 from kibubu_client.feed import Feed
 
 _MARKS_MAX = 60
+_NEXT_PAGES_S_MAX = 0.25
 _NEARLY_ENTRIES = 8  # A busy node applies a few more entries while it builds a page.
 
 
@@ -23,8 +24,17 @@ class ReadAhead:
         self._queue: asyncio.Queue[feed_pb2.FollowResponse | Exception] = asyncio.Queue(pages_max)
 
     async def take(self) -> list[feed_pb2.FollowResponse]:
-        """Wait for a page, and return all that have arrived. Raises the error that ended the feed."""
-        read = [await self._queue.get(), *(self._queue.get_nowait() for _ in range(self._queue.qsize()))]
+        """Wait for a page, and return all that have arrived. Raises the error that ended the feed.
+
+        Another page normally follows a full one at once. Waiting for it lets both share a transaction.
+        """
+        read = [await self._queue.get()]
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_NEXT_PAGES_S_MAX):
+                while len(read) < self._queue.maxsize and not isinstance(last := read[-1], Exception):
+                    if self._queue.empty() and not last.next_offset:
+                        break
+                    read.append(await self._queue.get())
         if isinstance(read[-1], Exception):
             raise read[-1]
         return [page for page in read if not isinstance(page, Exception)]

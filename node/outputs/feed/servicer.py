@@ -19,7 +19,16 @@ from node.consensus.contract import Consensus
 from node.outputs.feed.events import FeedReader, Page
 from node.outputs.feed.shards import shard_of
 from node.service import sources
-from node.service.limits import FEED_FOLLOWERS_MAX, FEED_GATHER_S, FEED_HEARTBEAT_S, FEED_LEADERLESS_S, FEED_THREADS
+from node.service.limits import (
+    FEED_BUSY_EVENTS,
+    FEED_FOLLOWERS_MAX,
+    FEED_GATHER_BRIEF_S,
+    FEED_GATHER_PLAIN_S,
+    FEED_GATHER_S,
+    FEED_HEARTBEAT_S,
+    FEED_LEADERLESS_S,
+    FEED_THREADS,
+)
 from node.service.rpc.auth import role_of
 from node.service.rpc.errors import AheadOfLogError, NotAppliedError
 from node.service.rpc.guard import Guard
@@ -34,6 +43,13 @@ def _hide_vouchers(response: feed_pb2.FollowResponse) -> None:
     for event in response.events:
         if event.HasField("token") and not event.token.institution_name:
             event.token.ClearField("tokens")
+
+
+def gather_s(request: feed_pb2.FollowRequest, event_count: int) -> float:
+    """Return how long new entries gather for a subscriber that has caught up by reading this many events."""
+    if event_count < FEED_BUSY_EVENTS or not (request.all_brief or request.in_columns):
+        return FEED_GATHER_S
+    return FEED_GATHER_BRIEF_S if request.all_brief else FEED_GATHER_PLAIN_S
 
 
 class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
@@ -89,7 +105,7 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
         await self._check_place(position, offset)
         both = not (request.payments or request.transfers or request.screening)
         payments, transfers = request.payments or both, request.transfers or both
-        end = self._store.applied_position
+        end, event_count = self._store.applied_position, 0
         sent_at, led_at = -math.inf, sources.monotonic()  # so that a new subscriber gets a first page at once
         while not self._is_closed:
             began_at = sources.monotonic()
@@ -101,7 +117,7 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
                     screening=request.screening, all_brief=request.all_brief,
                 )  # fmt: skip
                 page = await asyncio.get_running_loop().run_in_executor(self._threads, read)
-                position, offset = page.position, page.offset
+                position, offset, event_count = page.position, page.offset, event_count + page.event_count
             elif request.only_stored:
                 return
             else:
@@ -113,7 +129,8 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
                 sent_at = sources.monotonic()
                 yield self._response(page, has_screening=request.screening)
             if has_entries and position > last and not request.only_stored:
-                await asyncio.sleep(began_at + FEED_GATHER_S - sources.monotonic())
+                await asyncio.sleep(began_at + gather_s(request, event_count) - sources.monotonic())
+                event_count = 0
         raise NotAppliedError("this node is shutting down; subscribe at another node")
 
     async def _check_place(self, position: int, offset: int) -> None:

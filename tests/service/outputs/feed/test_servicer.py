@@ -18,7 +18,9 @@ from node.consensus.contract import EngineStatus
 from node.ledger.entry import decode_entry, encode_entry
 from node.ledger.statuses import PaymentStatus
 from node.outputs.feed.events import FeedReader, Page
+from node.outputs.feed.servicer import gather_s
 from node.payments.plan import HOLD_TIMEOUT_S, pack_verdict
+from node.service.limits import FEED_BUSY_EVENTS
 from node.service.payments.quotes import quote_of
 from node.service.payments.stages.intake import order_of
 from tests.service.books import Books, open_books
@@ -64,6 +66,12 @@ async def held(books: Books, number: int) -> None:
     order = order_of(books.view, number, payment)
     assert not isinstance(order, PaymentStatus)
     assert (await holding(books.view, books.admission).decide(order, PIN)).status_name == "held_for_review"
+
+
+def test_events_gather_longer_only_for_busy_readers_of_columns() -> None:
+    requests = [feed_pb2.FollowRequest(**{option: True}) for option in ("brief", "in_columns", "all_brief")]
+    assert [gather_s(one, FEED_BUSY_EVENTS - 1) for one in requests] == [0.2, 0.2, 0.2]
+    assert [gather_s(one, FEED_BUSY_EVENTS) for one in requests] == [0.2, 0.5, 1.0]
 
 
 async def test_all_of_the_log_comes_once_and_from_anywhere(books: Books, monkeypatch: pytest.MonkeyPatch) -> None:
