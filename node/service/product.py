@@ -123,8 +123,8 @@ class Notification(NamedTuple):
     is_optional: bool = False  # A reader that asks for `all_brief` does not need it.
 
 
-TransferNotification = Callable[[LedgerView, OpenBatch, int], feed_pb2.Event | None]
-"""Derives an optional event from the transfer at an offset of an entry with payments, so that no record is needed."""
+TransferNotification = Callable[[LedgerView, OpenBatch, list[int]], Iterable[feed_pb2.Event]]
+"""Derives optional events from the transfers at some offsets of an entry with payments, so that no record is needed."""
 
 
 class Service(NamedTuple):

@@ -65,9 +65,8 @@ def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView, *, all_b
         yield from _of_commands(opened, store, view, all_brief)
     if len(opened.entry.payments) and not all_brief:
         for code, build in _OF_TRANSFERS:
-            for offset in (opened.entry.transfers["code"] == code).nonzero()[0].tolist():
-                if (event := build(view, opened, offset)) is not None:
-                    yield event
+            if offsets := (opened.entry.transfers["code"] == code).nonzero()[0].tolist():
+                yield from build(view, opened, offsets)
 
 
 def _of_commands(opened: OpenBatch, store: LedgerStore, view: LedgerView, all_brief: bool) -> Iterator[Notice]:
@@ -298,17 +297,16 @@ class SingleEvents:
         for offset, notice in enumerate(notices_in(opened, self._store, self._view, all_brief=all_brief), base):
             if offset < first:
                 continue
-            event = _event(opened.batch, offset)
             if isinstance(notice, ManualDebit):
-                event.manual_debit.CopyFrom(manual_debits.event_of(self._view, notice))
+                event = feed_pb2.Event(manual_debit=manual_debits.event_of(self._view, notice))
             elif isinstance(notice, StoredPayment):
-                event.dispute.CopyFrom(self._payment(notice))
+                event = feed_pb2.Event(dispute=self._payment(notice))
                 event.dispute.state = feed_pb2.PAYMENT_STATE_HELD
-            else:
-                event.MergeFrom(notice)
-                place = notice.copy.original
-                if notice.HasField("copy") and (original := self.payment_at(place.position, place.offset)):
-                    event.copy.original.CopyFrom(original)
+            elif (event := notice).HasField("copy"):
+                place = event.copy.original
+                if original := self.payment_at(place.position, place.offset):
+                    place.CopyFrom(original)
+            event.position, event.offset, event.timestamp_ns = opened.batch.position, offset, opened.batch.timestamp_ns
             yield event
 
     def _held_payment(self, pending: StoredTransfer) -> StoredPayment | None:

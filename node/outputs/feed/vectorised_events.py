@@ -25,6 +25,7 @@ from node.payments.kinds import KINDS, Agent, Signer, terms_of
 from node.payments.pin_kernels import PIN_TRIES_MAX
 from node.payments.prices import TAX_MARK
 from node.service.accounts.sub_accounts import OWN_MOVE
+from node.service.operations.stored import OPERATION
 from node.service.payments import waits
 from node.service.payments.extensions import ORIGINAL_FINDERS
 from node.service.payments.history import CUT_BYTES_MIN
@@ -253,10 +254,16 @@ class PaymentColumns:
         }
 
     def _originals(self) -> list[bytes]:
-        originals, view = [b""] * len(self._records), self._view
+        originals, view, payments = [b""] * len(self._records), self._view, self._payments
         for kind, find in ORIGINAL_FINDERS.items():
-            for at in (self._records["kind"] == int(kind)).nonzero()[0].tolist():
-                originals[at] = find(view, view.store.payment_at(self._payments.references.item(at)))
+            own = (self._records["kind"] == int(kind)).nonzero()[0]
+            first_legs = payments.legs.take(payments.owners.searchsorted(own))
+            for at, leg_id in zip(own.tolist(), ids_of(first_legs), strict=True):
+                # A payment that approves an API operation has the operation's ID in its first leg.
+                is_approval = kind == PaymentKind.PAY_REQUEST and OPERATION.version(view.store, leg_id) > 0
+                originals[at] = (
+                    leg_id if is_approval else find(view, view.store.payment_at(payments.references.item(at)))
+                )
         return originals
 
     def _sum_minor(self, is_counted: Records) -> Int64s:

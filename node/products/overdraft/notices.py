@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-import numpy as np
+from collections.abc import Iterator
+
 from kibubu.feed.v1 import feed_pb2
 from kibubu.overdraft.v1 import overdraft_pb2 as pb
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import Column
+from node.ledger.layout import O_CREDIT_BALANCE, O_STATUS
 from node.ledger.records import AMOUNT_MINOR_MAX
 from node.payments.plan import derived_id, funding_id
 from node.products.overdraft.records import CONSENT, WRITE_OFF
@@ -16,6 +18,7 @@ from node.service.payments.view import LedgerView
 from node.service.records.codecs import ID_KEY, NUMBER_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType, always, never
 from node.storage.batch_codec import OpenBatch
+from node.storage.books.selections import ids_of
 
 
 class OverdraftNotice(JsonRecord, frozen=True, kw_only=True):
@@ -62,23 +65,26 @@ def payment_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event
     return feed_pb2.Event(overdraft=event)
 
 
-def draw_event(view: LedgerView, opened: OpenBatch, offset: int) -> feed_pb2.Event | None:
-    """Derive a draw's event from its legs. The first leg's reference is the due time, or 0 if a notice has it."""
-    batch, payments, draw = opened.batch, opened.entry.payments, opened.entry.transfers[offset]
-    own = np.flatnonzero((payments["id_lo"] == draw["group_id_lo"]) & (payments["id_hi"] == draw["group_id_hi"]))
-    if not draw["reference"] or not len(own) or batch.outcomes[offset, 0]:
-        return None
-    payment = payments[own[0]]
-    last = int(payment["first_transfer"]) - 1  # The debt and perhaps a fee lie between the draw and the payment.
-    payment_id = int(draw["group_id_hi"]) << 64 | int(draw["group_id_lo"])
-    if last - offset not in (1, 2) or int(draw["id_hi"]) << 64 | int(draw["id_lo"]) != funding_id(payment_id, 0):
-        return None  # An operator's transfer may have any code.
-    event = _event(view, pb.CHANGE_DRAWN, int(payment["payer_account"]), int(draw["debit_account"]))
-    event.receipt = view.store.receipts.of(batch.position, own.item(0), batch.timestamp_ns, int(draw["ledger"]))
-    event.amount_minor, event.due_time_ns = int(draw["amount_minor"]), int(draw["reference"]) & AMOUNT_MINOR_MAX
-    event.fee_minor = int(opened.entry.transfers["amount_minor"][offset + 2 : last + 1].sum())
-    event.owed_minor = int(opened.outcome_records()["credit_balance_minor"][last])
-    return feed_pb2.Event(overdraft=event)
+def draw_events(view: LedgerView, opened: OpenBatch, offsets: list[int]) -> Iterator[feed_pb2.Event]:
+    """Derive each draw's event from its legs. The first leg's reference is the due time, or 0 if a notice has it."""
+    batch, payments, draws = opened.batch, opened.entry.payments, opened.entry.transfers.take(offsets)
+    amounts_minor = opened.entry.transfers["amount_minor"]
+    first_with_id = {one: at for at, one in reversed([*enumerate(ids_of(payments))])}
+    for offset, draw_id, payment_id, reference, lender, ledger in zip(
+        offsets, ids_of(draws), ids_of(draws, "group_id"), draws["reference"].tolist(),
+        draws["debit_account"].tolist(), draws["ledger"].tolist(), strict=True,
+    ):  # fmt: skip
+        if not reference or (own := first_with_id.get(payment_id)) is None or batch.outcomes.item(offset, O_STATUS):
+            continue
+        last = payments["first_transfer"].item(own) - 1  # The debt and perhaps a fee lie between draw and payment.
+        if last - offset not in (1, 2) or int.from_bytes(draw_id) != funding_id(int.from_bytes(payment_id), 0):
+            continue  # An operator's transfer may have any code.
+        event = _event(view, pb.CHANGE_DRAWN, payments["payer_account"].item(own), lender)
+        event.receipt = view.store.receipts.of(batch.position, own, batch.timestamp_ns, ledger)
+        event.amount_minor, event.due_time_ns = amounts_minor.item(offset), reference & AMOUNT_MINOR_MAX
+        event.fee_minor = amounts_minor.item(last) if last - offset == 2 else 0
+        event.owed_minor = batch.outcomes.item(last, O_CREDIT_BALANCE)
+        yield feed_pb2.Event(overdraft=event)
 
 
 def consent_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event:

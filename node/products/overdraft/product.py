@@ -37,7 +37,7 @@ PRODUCT = Product(
     ],
     approval_policies=[servicer.WRITE_OFF_POLICY],
     collectors=lambda parts: [jobs.LenderFunds(parts.view)],
-    transfer_notifications={TransferCode.OVERDRAFT_DRAW: notices.draw_event},
+    transfer_notifications={TransferCode.OVERDRAFT_DRAW: notices.draw_events},
     services=[Service(overdraft_pb2_grpc.add_OverdraftServiceServicer_to_server, servicer.OverdraftServicer)],
     permissions={
         "kibubu.overdraft.v1.OverdraftService": {
