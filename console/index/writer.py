@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import cache
+from itertools import chain
 from typing import Any, NamedTuple
 
 import sqlalchemy as sa
@@ -58,6 +59,7 @@ _DEBITS, _CREDITS = 1, 2  # indexes of the sums in a postings row
 _EARNED: dict[int, int] = {AccountKind.FEE_REVENUE: _FEE, AccountKind.EXCISE_DUTY: _DUTY}
 REFUSED_MINOR_MAX = 10**10  # a refused payment adds at most this to the totals of attempted amounts
 _IDS_AT_ONCE = 5_000  # below SQLite's limit on the parameters of a statement
+ROWS_IN_STATEMENT = 50
 _Sums = dict[tuple[int, ...], list[int]]
 
 
@@ -69,7 +71,7 @@ def bulk_insert(db: sa.Connection, table: sa.Table, rows: Sequence[Sequence[Any]
     if not rows:
         return
     if not is_postgres(db):
-        db.exec_driver_sql(f"INSERT INTO {table.name} VALUES ({', '.join('?' * len(table.c))})", [*map(tuple, rows)])
+        _insert_in_sqlite(db, table, rows)
         return
     statement, driver_error = f"COPY {table.name} FROM STDIN (FORMAT BINARY)", db.dialect.loaded_dbapi.Error
     connection: Any = db.connection.driver_connection
@@ -96,7 +98,19 @@ def bulk_merge(db: sa.Connection, table: sa.Table, rows: Mapping[Any, Sequence[i
         source = f"SELECT * FROM unnest({', '.join(['%s::bigint[]'] * len(arrays))})"
         db.exec_driver_sql(f"INSERT INTO {table.name} {source} {conflict}", arrays)
     else:
-        db.exec_driver_sql(f"INSERT INTO {table.name} VALUES ({', '.join('?' * len(table.c))}) {conflict}", whole)
+        _insert_in_sqlite(db, table, whole, conflict)
+
+
+def _insert_in_sqlite(db: sa.Connection, table: sa.Table, rows: Sequence[Sequence[Any]], conflict: str = "") -> None:
+    """Insert many rows with each statement, because a statement opens every index and releases the GIL.
+
+    OR FAIL saves the journal that could undo a single statement. An error rolls the whole transaction back anyway.
+    """
+    marks, split = f"({', '.join('?' * len(table.c))})", len(rows) - len(rows) % ROWS_IN_STATEMENT
+    for some, count in ((rows[:split], ROWS_IN_STATEMENT), (rows[split:], 1)):
+        if values := [tuple(chain.from_iterable(some[at : at + count])) for at in range(0, len(some), count)]:
+            statement = f"INSERT OR FAIL INTO {table.name} VALUES {', '.join([marks] * count)} {conflict}"
+            db.exec_driver_sql(statement, values)
 
 
 class _Payment(NamedTuple):

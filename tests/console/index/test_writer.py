@@ -279,3 +279,11 @@ async def test_events_from_whole_columns_say_what_those_of_single_records_say(pl
     writer.take_accounts(db, accounts)
     take_pages(db, pages)
     assert contents(db) == expected
+
+
+@pytest.mark.parametrize("beyond", [-1, 0, 1])
+def test_every_row_is_written_once_however_the_statements_divide_them(db, beyond):
+    numbers = range(writer.ROWS_IN_STATEMENT + beyond)
+    writer.bulk_insert(db, tables.uses, [(1, number, 1) for number in numbers])
+    writer.bulk_merge(db, tables.uses, {(1, number): [2] for number in numbers})
+    assert sorted(rows(db, "SELECT account, payments FROM uses")) == [(number, 3) for number in numbers]
