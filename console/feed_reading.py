@@ -7,10 +7,14 @@ import time
 from collections import deque
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from typing import Any
 
+import grpc
 from kibubu.feed.v1 import feed_pb2
 
+from console.limits import LEDGER_DEADLINE_S
 from kibubu_client.feed import Feed
+from kibubu_client.leader import LeaderCaller
 
 _MARKS_MAX = 60
 _NEXT_PAGES_S_MAX = 0.25
@@ -67,6 +71,24 @@ async def reading_ahead(feed: Feed, pages_max: int) -> AsyncIterator[ReadAhead]:
     finally:
         reader.cancel()
         await asyncio.gather(reader, return_exceptions=True)
+
+
+class FollowerCaller:
+    """Calls methods that any node may answer. It uses the leader only if the chosen follower fails."""
+
+    def __init__(self, leader: LeaderCaller, deadline_s: float) -> None:
+        self._leader, self._deadline_s = leader, deadline_s
+        self._turn = 0  # which follower to ask
+
+    async def call(self, stub: type[Any], method: str, request: Any) -> Any:
+        channels = self._leader.renewed()
+        if followers := [address for address in channels if address != self._leader.leader]:
+            try:
+                call = getattr(stub(channels[followers[self._turn % len(followers)]]), method)
+                return await call(request, timeout=self._deadline_s)
+            except grpc.RpcError:
+                self._turn += 1
+        return await self._leader.call(stub, method, request, LEDGER_DEADLINE_S)
 
 
 class LeaderMarks:

@@ -24,7 +24,7 @@ from sqlalchemy.exc import SQLAlchemyError
 from console.database.columns import insert_new
 from console.database.engine import Lease, LeaseLostError
 from console.database.tables.compliance import compliance_cursor as cursor
-from console.feed_reading import LeaderMarks, reading_ahead
+from console.feed_reading import FollowerCaller, LeaderMarks, reading_ahead
 from console.limits import LEDGER_DEADLINE_S
 from console.records import Records
 from kibubu_client import AheadOfLogError, KibubuError
@@ -90,7 +90,7 @@ class Worker:
         self._checks = checks
         self._lease = Lease(records, cursor, "compliance worker")
         self._marks = LeaderMarks()
-        self._follower = 0  # which follower to ask
+        self._followers = FollowerCaller(leader, FOLLOWER_DEADLINE_S)
         self._last_error = ""  # the last error that was logged
 
     def writing(self) -> AbstractContextManager[sa.Connection]:
@@ -98,15 +98,8 @@ class Worker:
         return self._lease.writing()
 
     async def ask_follower(self, stub: type[Any], method: str, request: Any) -> Any:
-        """Call a method that any node may answer. Use the leader only if the chosen follower fails."""
-        channels = self.leader.renewed()
-        if followers := [address for address in channels if address != self.leader.leader]:
-            try:
-                call = getattr(stub(channels[followers[self._follower % len(followers)]]), method)
-                return await call(request, timeout=FOLLOWER_DEADLINE_S)
-            except grpc.RpcError:
-                self._follower += 1
-        return await self.leader.call(stub, method, request, LEDGER_DEADLINE_S)
+        """Call a method that any node may answer."""
+        return await self._followers.call(stub, method, request)
 
     async def run(self) -> None:
         """Work or stand by until cancelled. After a failure, start at the next node, which may run a newer release."""

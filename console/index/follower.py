@@ -20,7 +20,7 @@ from kibubu.ledger.v1.ledger_pb2_grpc import LedgerServiceStub
 from sqlalchemy.exc import SQLAlchemyError
 
 from console.database.engine import LeaseLostError, in_transaction
-from console.feed_reading import LeaderMarks, reading_ahead
+from console.feed_reading import FollowerCaller, LeaderMarks, reading_ahead
 from console.index import tables, writer
 from console.index.search_index import SearchIndex, is_damage
 from console.limits import LEDGER_DEADLINE_S
@@ -35,6 +35,7 @@ WRITE_EVERY_S = 0.5  # unless the index is behind; a transaction costs as much a
 _NEW_FIRST, _NEW_MAX = 8, 1_000  # account numbers in one look-up
 _REREAD = 50  # existing accounts that each look-up reads again, to refresh their names
 PAGES_AT_ONCE_MAX = 16  # pages that are read ahead, and written in one transaction
+_FOLLOWER_DEADLINE_S = 1.0
 _PREPARE_S_MAX, _PRUNE_EVERY_S = 60.0, 600.0
 _ERASE_PAUSE_FACTOR = 10  # erasures rewrite whole tables, and may take a tenth of the time
 _log = logging.getLogger("kibubu.console")
@@ -50,6 +51,8 @@ class Follower:
         self._index, self._leader, self._time_ns = index, leader, time_ns
         self._retention_months = retention_months
         self._accounts = self._reread = self._as_of_ns = 0
+        self._followers = FollowerCaller(leader, _FOLLOWER_DEADLINE_S)
+        self._seen_position = 0  # the index has nothing from a later log position
         self._accounts_read_s = self._prune_at_s = 0.0
         self._marks = LeaderMarks()
         self._last_error = ""  # the last error that was logged
@@ -91,7 +94,7 @@ class Follower:
         """Write pages until the index must be rebuilt. Reading, preparing and writing overlap."""
         start = await in_thread(self._resume)
         self._marks = LeaderMarks()
-        self._accounts_read_s = 0.0
+        self._accounts_read_s, self._seen_position = 0.0, 0
         channels = self._leader.channels
         feed = Feed(channels, *start, notices=True, first_node=turn, brief=True, all_brief=True, spares_leader=True)
         writing: asyncio.Task[bool] | None = None
@@ -125,6 +128,7 @@ class Follower:
         numbers = await in_thread(writer.accounts_of, pages)
         if max(numbers, default=0) > self._accounts or time.monotonic() >= self._accounts_read_s + POLL_EVERY_S:
             await self._read_accounts()
+        self._seen_position = max(self._seen_position, pages[-1].applied_position)
         return await in_transaction(self._index.reading(_PREPARE_S_MAX), writer.prepare, pages, numbers)
 
     def _write(self, batch: writer.Batch, start: tuple[int, int], as_of_ns: int) -> bool:
@@ -158,21 +162,31 @@ class Follower:
 
         It pauses between calls, so that payments have priority.
         """
+        position_min = self._seen_position  # 0 after a start, when only the leader knows it
         await self._forget_lost_accounts()
-        first = self._reread % max(self._accounts, 1) + 1
-        older, count = range(first, min(first + _REREAD, self._accounts + 1)), _NEW_FIRST
-        self._reread = first + len(older) - 1
+        older, count = await self._reread_accounts(position_min or self._seen_position), _NEW_FIRST
         while True:
             began_s, last = time.monotonic(), self._accounts + count
-            accounts = await self._look_up([*older, *range(self._accounts + 1, last + 1)])
+            accounts = older + await self._look_up([*range(self._accounts + 1, last + 1)])
             took_s, found = time.monotonic() - began_s, [one for one in accounts if one.account_number]
             await in_transaction(self._index.writing(), writer.take_accounts, found)
             self._accounts = max([self._accounts, *(one.account_number for one in found)])
             if self._accounts < last:
                 break
-            older, count = range(0), min(8 * count, _NEW_MAX)
+            older, count = [], min(8 * count, _NEW_MAX)
             await asyncio.sleep(took_s)
         self._accounts_read_s = time.monotonic()
+
+    async def _reread_accounts(self, position_min: int) -> list[ledger_pb2.Account]:
+        """Read the next few existing accounts again, at a follower unless it lags and might return an erased name."""
+        first = self._reread % max(self._accounts, 1) + 1
+        numbers = [*range(first, min(first + _REREAD, self._accounts + 1))]
+        self._reread = first + len(numbers) - 1
+        if not numbers:
+            return []
+        request = ledger_pb2.LookupAccountsRequest(account_numbers=numbers, stale_ok=True)
+        answer = await self._followers.call(LedgerServiceStub, "LookupAccounts", request)
+        return list(answer.accounts) if answer.as_of_position >= position_min else await self._look_up(numbers)
 
     async def _forget_lost_accounts(self) -> None:
         """Remove the accounts that a restore has lost.
@@ -192,4 +206,5 @@ class Follower:
         asked_ns, request = self._time_ns(), ledger_pb2.LookupAccountsRequest(account_numbers=numbers)
         answer = await self._leader.call(LedgerServiceStub, "LookupAccounts", request, LEDGER_DEADLINE_S)
         self._marks.add(answer.as_of_position, asked_ns)
+        self._seen_position = max(self._seen_position, answer.as_of_position)
         return list(answer.accounts)

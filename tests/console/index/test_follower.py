@@ -138,6 +138,19 @@ async def test_accounts_that_a_restore_has_taken_ahead_of_the_cursor_are_forgott
     assert (named(index, "lost"), named(index, "zawadi")) == ([], [new])
 
 
+async def test_names_from_a_follower_that_lags_are_not_stored(books, index, monkeypatch):
+    async def lagging(*_):
+        stale = ledger_pb2.Account(account_number=books.people["otieno"], name="Erased")
+        return ledger_pb2.LookupAccountsResponse(accounts=[stale], as_of_position=1)
+
+    monkeypatch.setattr(follower.FollowerCaller, "call", lagging)
+    async with following(books, index):
+        await caught_up(books, index)
+        books.node.command(set_name=raft_pb2.SetName(account_number=books.people["otieno"], name="Baraka"))
+        await until(lambda: named(index, "baraka") or named(index, "erased"))
+    assert not named(index, "erased")
+
+
 async def test_behind_a_node_that_lags_it_does_not_call_itself_fresh(books, index, monkeypatch):
     async def lagging(request):
         yield feed_pb2.FollowResponse(next_position=3, applied_position=2, applied_timestamp_ns=START_NS)
