@@ -105,6 +105,8 @@ def _accounts_in(event: feed_pb2.Event) -> tuple[int, ...]:
     """Return the accounts whose holders receive an event's messages or are named in them."""
     what = event.WhichOneof("what")
     details = event.copy.original.payment if what == "copy" else getattr(event, what or "")
+    if isinstance(details, feed_pb2.PaymentEvent):
+        return tuple(filter(None, (details.payer_account, details.payee_account)))
     return tuple(number for name in _ACCOUNT_FIELDS if (number := getattr(details, name, 0)))
 
 

@@ -13,6 +13,7 @@ import os
 from collections import OrderedDict
 from collections.abc import Set
 from contextlib import suppress
+from json.encoder import encode_basestring_ascii as quoted
 from pathlib import Path
 from typing import Any
 
@@ -102,8 +103,9 @@ class FileSink:
 
 
 def _line(sms: Sms) -> str:
-    line = {"id": sms.id, "msisdn": sms.msisdn, "text": sms.text, "made_ns": sms.made_ns, "accounts": sms.accounts}
-    return json.dumps(line) + "\n"
+    """Return a line of JSON. Encoding only the strings is several times as fast as encoding a dictionary."""
+    texts = f'"id": {quoted(sms.id)}, "msisdn": {quoted(sms.msisdn)}, "text": {quoted(sms.text)}'
+    return f'{{{texts}, "made_ns": {sms.made_ns}, "accounts": {[*sms.accounts]}}}\n'
 
 
 def newest_for(path: Path, msisdn: str) -> list[dict[str, Any]]:
