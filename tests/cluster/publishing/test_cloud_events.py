@@ -22,7 +22,7 @@ def played(tmp_path_factory):
             await town.play(row.way, row.to if row.to in ("agent", "till", "paybill") else "customer")
         for circumstance in ("released", "refused", "expired", "raced", "again", "closed"):
             await town.play("send", "customer", circumstance)
-        return await town.accounts(), town.events(brief=False)
+        return await town.accounts(), town.events()
 
     town = Watched(tmp_path_factory.mktemp("town"))
     with closing(town.node.store):

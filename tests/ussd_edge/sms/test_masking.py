@@ -32,7 +32,7 @@ def played(tmp_path_factory):
         cases = [await town.play(*one) for one in WITH_MERCHANTS]
         await town.play("send")
         await town.play("take cash", "agent")
-        events, store = town.events(brief=False), town.node.store
+        events, store = town.events(), town.node.store
         events += [
             feed_pb2.Event(copy={"original": one, "party": party})
             for one in events
@@ -76,7 +76,7 @@ async def test_a_sender_at_a_partner_is_masked_for_a_business(tmp_path, payee, i
     with closing(town.node.store):
         await town.play("receive from a partner", payee)
         writers = SmsFormatters(WORDS_OF, Style(masks_payer_numbers=True))
-        (event,) = (one for one in town.events(brief=False) if one.HasField("payment"))
+        (event,) = (one for one in town.events() if one.HasField("payment"))
     event.payment.payment.payer = "254733000007"
     (sms,) = messages_of(event, writers)
     assert ("07*****007" if is_masked else "0733000007") in sms.text
