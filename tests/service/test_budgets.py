@@ -33,15 +33,15 @@ COUNT, NODE = 40, str(Path(node.__file__).parent)
 # Log entries and records for COUNT payments together. Then the most calls of the node's Python functions for each
 # payment: on the leader, including applying, and on the follower that serves the SMS outbox and the console's index.
 BUDGETS = {
-    "send": (1, 0, 42, 26),
-    "till": (1, 0, 58, 26),
-    "bill": (1, 0, 59, 26),
-    "cash-out": (1, 0, 55, 31),
-    "cash-in": (1, 0, 195, 32),
-    "save": (1, 0, 55, 33),
-    "overdraft": (1, 0, 73, 58),
-    "airtime": (4, 120, 410, 50),
-    "request": (4, 165, 700, 105),
+    "send": (1, 0, 42, 24),
+    "till": (1, 0, 58, 24),
+    "bill": (1, 0, 59, 24),
+    "cash-out": (1, 0, 55, 29),
+    "cash-in": (1, 0, 195, 30),
+    "save": (1, 0, 52, 31),
+    "overdraft": (1, 0, 73, 52),
+    "airtime": (4, 120, 320, 48),
+    "request": (4, 165, 675, 65),
 }
 
 
@@ -145,7 +145,7 @@ async def test_payment_stays_within_its_entries_records_and_calls(tmp_path, kind
             read = partial(platform.bank.feed.read, first, 0, store.applied_position, payments=True, notices=True)
             pages = read(transfers=False, in_columns=True), read(transfers=True, brief=True, all_brief=True)
         assert all(page.position > store.applied_position for page in pages)
-        assert sum(event.HasField("payment") for event in pages[1].content.events) >= COUNT
+        assert len(pages[1].content.brief_payments.position) >= COUNT
     entries = [decode_entry(one.entry) for one in store.export(first, store.applied_position, 1 << 30)]
     records = sum(len(raft_pb2.Commands.FromString(one.commands).commands) for one in entries)
     writing.cancel()
