@@ -15,7 +15,7 @@ import logging
 import math
 import ssl
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from email.utils import formatdate
 from http import HTTPStatus
 from typing import Any
@@ -23,6 +23,7 @@ from urllib.parse import unquote
 
 import httptools
 from msgspec import Struct
+from msgspec.structs import replace
 
 from kibubu_shared.process.http import HEAD_BYTES_MAX, KEEP_ALIVE_S, REQUEST_S, STOP_S
 from ussd_edge.limits import BODY_BYTES_MAX, CONNECTIONS_MAX
@@ -30,6 +31,7 @@ from ussd_edge.limits import BODY_BYTES_MAX, CONNECTIONS_MAX
 PLAIN_TEXT = b"text/plain; charset=utf-8"
 _REQUEST_BYTES_MAX = HEAD_BYTES_MAX + 2 * BODY_BYTES_MAX  # with the framing and trailers of a chunked body
 _CHECKS_PER_TIMEOUT = 10
+KNOWN_HEADS_MAX, _KNOWN_HEAD_BYTES_MAX = 16, 512  # for each connection
 _STATUS_LINES = {one.value: f"HTTP/1.1 {one.value} {one.phrase}\r\n".encode() for one in HTTPStatus}
 _log = logging.getLogger("kibubu.ussd")
 
@@ -38,7 +40,7 @@ class Request(Struct, frozen=True, gc=False):
     method: str
     path: str
     query: bytes
-    headers: dict[bytes, bytes]  # by lower-case name; the first value, but all values of X-Forwarded-For
+    headers: Mapping[bytes, bytes]  # by lower-case name; the first value, but all values of X-Forwarded-For
     body: bytes | None  # None if it is larger than BODY_BYTES_MAX
     address: str
     certificate: bytes = b""  # the client's, in DER, as the TLS handshake verified it
@@ -66,6 +68,7 @@ class HttpServer:
         self.loop = asyncio.get_running_loop()
         self.is_stopping = False
         self._connections_max = connections_max
+        self._unsent: list[tuple[_Connection, Response, bool, bool]] = []
         self._tick()
 
     async def listen(self, host: str, port: int, tls: ssl.SSLContext | None = None, *, shared: bool = False) -> int:
@@ -94,6 +97,24 @@ class HttpServer:
             waiting = [one for one in self.connections if one.deadline_s < math.inf and one is not connection]
             min(waiting, key=lambda one: one.waits_since_s, default=connection).abort()
 
+    def send_soon(self, connection: _Connection, response: Response, has_body: bool, stays_open: bool) -> None:
+        """Send the response with the others of this turn of the event loop.
+
+        A write between two requests wakes the peer each time, and evicts the handler from the processor's caches.
+        """
+        if not self._unsent:
+            self.loop.call_soon(self._send_all)
+        self._unsent.append((connection, response, has_body, stays_open))
+
+    def _send_all(self) -> None:
+        unsent, self._unsent = self._unsent, []
+        for connection, response, has_body, stays_open in unsent:
+            try:
+                connection.send(response, has_body, stays_open)
+            except Exception as error:
+                _log.error("a response was not sent: %s", type(error).__name__)
+                connection.abort()
+
     def _tick(self) -> None:
         """One timer checks all deadlines, because a timer for each request would cost as much as parsing it."""
         self.now_s = self.loop.time()
@@ -115,6 +136,7 @@ class _Connection(asyncio.Protocol):
         self._is_head_open, self._request_bytes = True, 0
         self._url = self._body = b""
         self._headers: dict[bytes, bytes] = {}
+        self._known_heads: dict[bytes, tuple[Request, int]] = {}  # each as parsed, and the length of its body
         self.deadline_s = self.waits_since_s = math.inf
 
     def connection_made(self, transport: Any) -> None:
@@ -148,8 +170,32 @@ class _Connection(asyncio.Protocol):
     # --- reading ----------------------------------------------------------------------------------------------------
 
     def data_received(self, data: bytes) -> None:
+        """A gateway's heads differ only in their Content-Length. So a request that arrives whole and alone is not
+        parsed if the parser has accepted the same head, byte for byte, with a body of the same length."""
         if self._is_over:
             return
+        if self._is_reading or self._requests or self._request_bytes:
+            self._parse(data)
+            return
+        head, _, body = data.partition(b"\r\n\r\n")
+        if (known := self._known_heads.get(head)) is not None and known[1] == len(body):
+            self._queue(replace(known[0], body=body), stays_open=True)
+        else:
+            self._parse(data)
+            self._remember_head(head, body)
+
+    def _remember_head(self, head: bytes, body: bytes) -> None:
+        if not body.strip() or len(self._requests) != 1 or self._is_reading or len(head) > _KNOWN_HEAD_BYTES_MAX:
+            return
+        request, stays_open = self._requests[0]
+        if request is None or not stays_open or request.query:  # a query may contain a PIN
+            return
+        if request.body == body and b"content-length" in request.headers:
+            if len(self._known_heads) >= KNOWN_HEADS_MAX:
+                self._known_heads.clear()
+            self._known_heads[head] = replace(request, body=b""), len(body)
+
+    def _parse(self, data: bytes) -> None:
         self._request_bytes += len(data)
         try:
             try:
@@ -235,8 +281,8 @@ class _Connection(asyncio.Protocol):
 
     async def _answer_all(self) -> None:
         server, requests = self._server, self._requests
-        while requests or not self._is_over:
-            if self._is_blocked or not requests:
+        while requests or self._is_answering or not self._is_over:
+            if self._is_answering or self._is_blocked or not requests:
                 self._wake = server.loop.create_future()
                 await self._wake
                 continue
@@ -247,11 +293,12 @@ class _Connection(asyncio.Protocol):
             except Exception as error:
                 _log.error("a request failed: %s", type(error).__name__)  # its message may contain a customer's input
                 response = _FAILED
-            self._is_answering = False
-            self._send(response, has_body=request is None or request.method != "HEAD", stays_open=stays_open)
+            server.send_soon(self, response, request is None or request.method != "HEAD", stays_open)
 
-    def _send(self, response: Response, *, has_body: bool, stays_open: bool) -> None:
-        server, transport = self._server, self._transport
+    def send(self, response: Response, has_body: bool, stays_open: bool) -> None:
+        server, transport, self._is_answering = self._server, self._transport, False
+        if self._requests or self._is_over:
+            self._resume()
         self._allow(server.request_s if self._is_reading else server.keep_alive_s)
         if transport.is_closing():  # it stays open until earlier answers are read, so it needs that deadline too
             return
