@@ -61,11 +61,14 @@ class Batcher(Generic[Ask, Answer]):
     def _wake(self, loop: asyncio.AbstractEventLoop) -> None:
         if not self._flush_is_due and self._waiting and len(self._tasks) < self._in_flight_max:
             self._flush_is_due = True
-            wait_s = self._flushed_at_s + self.interval_s - time.monotonic()
-            if wait_s > 0 and len(self._waiting) < self._weight_max:
+            if (wait_s := self._wait_s()) > 0:
                 loop.call_later(wait_s, self._flush)
             else:
                 loop.call_soon(self._flush)
+
+    def _wait_s(self) -> float:
+        is_full = len(self._waiting) >= self._weight_max
+        return 0 if is_full else self._flushed_at_s + self.interval_s - time.monotonic()
 
     def _flush(self) -> None:
         self._flush_is_due, self._flushed_at_s = False, time.monotonic()
@@ -99,6 +102,11 @@ class Batcher(Generic[Ask, Answer]):
                 if not future.done():
                     future.set_exception(error)
             return
+        is_next_due = self.interval_s and self._waiting and not self._flush_is_due and self._wait_s() <= 0
+        if is_next_due and (task := asyncio.current_task()) in self._tasks:
+            # The next batch leaves before this one's callers resume, so that the node works while they do.
+            self._tasks.discard(task)
+            self._flush()
         for future, answer in zip(futures, answers, strict=True):
             if not future.done():
                 future.set_result(answer)

@@ -144,3 +144,18 @@ async def test_a_paced_batcher_sends_the_first_at_once_and_gathers_what_follows(
     assert batches == [[1]]
     timers.pop()()
     assert (await asyncio.gather(*later), batches) == ([2, 3], [[1], [2, 3]])
+
+
+async def test_a_paced_batcher_sends_the_next_batch_before_the_callers_of_the_last_resume():
+    events = []
+
+    async def send(asks):
+        events.append(asks)
+        return asks
+
+    batcher = Batcher(send, weight_max=1, in_flight_max=1)
+    batcher.interval_s = 3_600
+    first, second = batcher.submit(1), batcher.submit(2)
+    events.append(await first)
+    await second
+    assert events == [[1], [2], 1]
