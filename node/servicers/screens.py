@@ -72,7 +72,7 @@ class Dials:
     def answer(self, phones: Sequence[payments_pb2.Phone], response: screens_pb2.ReadResponse) -> None:
         if not phones:
             return
-        store, states, as_of_ns = self._view.store, self._states, moment_ns(self._view)
+        store, parties, states, as_of_ns = self._view.store, self._view.parties, self._states, moment_ns(self._view)
         found = [states.phone(one.currency, one.msisdn) for one in phones]
         accounts = [one.account for one in found]
         rows = store.applied_table(accounts).tolist()
@@ -80,11 +80,21 @@ class Dials:
         heads = [row[_LAST_REFERENCE] if row[LAST_OUT] else 0 for row in rows]
         sends = list(map(_last_sends, store.payments_made(accounts, heads, DIAL_WALK_MAX)))
         reversed_ids = self._reversed([one.payment_id for some in sends for one in some or ()])
-        for phone, some, row in zip(found, sends, rows, strict=True):
-            dial = response.dials.add(profile=profile_of(states, phone, as_of_ns))
-            dial.has_payees = some is not None and all(self._add(dial, one, row[_LEDGER], reversed_ids) for one in some)
-            if not dial.has_payees:
-                dial.ClearField("payees")
+        # Each kind of look-up runs for the whole batch, which keeps its code in the processor's caches.
+        numbers = {one.payee: parties.handle_of(one.payee, "msisdn") for some in sends for one in some or ()}
+        names = {payee: parties.name_of(payee) for payee in numbers}
+        are_listed = [
+            some is not None and all(self._stands(one, row[_LEDGER], numbers[one.payee], reversed_ids) for one in some)
+            for some, row in zip(sends, rows, strict=True)
+        ]
+        profiles, add_dial = [profile_of(states, phone, as_of_ns) for phone in found], response.dials.add
+        for profile, some, is_listed in zip(profiles, sends, are_listed, strict=True):
+            dial = add_dial(profile=profile, has_payees=is_listed)
+            for one in some if some and is_listed else ():
+                dial.payees.add(
+                    kind=payments_pb2.PAYMENT_KIND_SEND_MONEY, payee=numbers[one.payee], payee_name=names[one.payee],
+                    amount_minor=one.amount_minor, pay_time_ns=one.timestamp_ns,
+                )  # fmt: skip
 
     def _reversed(self, payment_ids: Sequence[int]) -> set[int]:
         """Return those of the payments that have a reversal or a refund."""
@@ -93,19 +103,11 @@ class Dials:
         words = np.array([split_id(derived_id(one, "reversal")) for one in payment_ids], np.uint64).view(np.int64)
         return {payment_ids[at] for at in np.flatnonzero(self._view.store.references(words)).tolist()}
 
-    def _add(self, dial: screens_pb2.Dial, send: PaymentMade, ledger: int, reversed_ids: set[int]) -> bool:
-        """Add the send's payee to the list.
-
-        Return False if the send was undone or the payee's number has changed hands.
-        """
+    def _stands(self, send: PaymentMade, ledger: int, number: str, reversed_ids: set[int]) -> bool:
+        """Return False if the send was undone or the payee's number has changed hands."""
         store, parties = self._view.store, self._view.parties
         if send.payment_id in reversed_ids or (send.was_reserved and store.pending_end(send.reference) in _UNDONE):
             return False
-        number = parties.handle_of(send.payee, "msisdn")
-        dial.payees.add(
-            kind=payments_pb2.PAYMENT_KIND_SEND_MONEY, payee=number, payee_name=parties.name_of(send.payee),
-            amount_minor=send.amount_minor, pay_time_ns=send.timestamp_ns,
-        )  # fmt: skip
         return parties.account(ledger, "msisdn", number) == send.payee
 
 
