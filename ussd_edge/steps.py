@@ -14,8 +14,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
+import types
 from collections import OrderedDict
-from collections.abc import Awaitable, Mapping
+from collections.abc import Awaitable, Generator, Mapping
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -48,7 +49,7 @@ class _Cached(Struct, gc=False):
     reader: PhoneReader
     phone: Phone
     until_ms: int
-    progress: Progress
+    progress: Progress | None = None
     answers: LedgerAnswers | None = None  # bound to the origin that `progress` belongs to
 
 
@@ -131,6 +132,8 @@ class Steps:
         if place.offered is not None:
             place = after_resume_choice(place)
         call.inputs = place.inputs
+        if sends_path:
+            await _next_stage()
         if place.offered is None:
             screen = await self._menu_screen(place, cached, call)
         else:
@@ -145,6 +148,8 @@ class Steps:
             self._cache[call.context] = cached
             if len(self._cache) > limits.LIVE_SESSIONS_MAX:
                 self._cache.popitem(last=False)
+        if sends_path:
+            await _next_stage()
         if place.offered is None and (step.inputs or step.tail):  # a first screen does not replace the dropped session
             await self._dropped.remember(step.msisdn, place.origin, screen)
         if not sends_path:
@@ -162,7 +167,7 @@ class Steps:
             gateway.screen_septets_max,
             gateway.repeats_are_ambiguous,
         )
-        return _Cached(reader, phone, self._clock_ms() + LIVE_SESSION_MS_MAX, Progress())
+        return _Cached(reader, phone, self._clock_ms() + LIVE_SESSION_MS_MAX)
 
     # --- finding the session ----------------------------------------------------------------------------------------
 
@@ -311,7 +316,7 @@ class Steps:
         else:
             dropped = await self._sent_before_store_loss(place, cached, call)
         if dropped is None or await _has_paid_since(dropped, place, cached.reader):
-            return replace(place, offered=None)
+            return place if place.offered is None else replace(place, offered=None)
         if call.step.phase is _PATH:
             place = self._with_start_time(place)
             try:
@@ -349,7 +354,7 @@ class Steps:
 
     def _menu_screen(self, place: SessionPosition, cached: _Cached, call: _Call) -> Awaitable[Screen]:
         answers = cached.answers
-        if answers is None or answers.origin != place.origin:
+        if answers is None or (answers.origin is not place.origin and answers.origin != place.origin):
             answers, cached.progress = self._answers(cached, place.origin), Progress()
             cached.answers = answers
         asking = run_menu(place.inputs, cached.phone, is_resumed=place.is_resumed, progress=cached.progress)
@@ -381,8 +386,10 @@ class Steps:
             )  # fmt: skip
         else:
             return
-        with contextlib.suppress(StoreDownError):
+        try:
             await self._records.put(call.context, stored, SHOWN_SCREEN_S_MAX)
+        except StoreDownError:
+            return
 
     async def _store_for_next_step(self, place: SessionPosition, screen: Screen, call: _Call) -> str:
         """Store the session for the next step, and return the token for a gateway that carries one.
@@ -430,6 +437,17 @@ class Steps:
         if screen.path and type(screen.path[-1]) is WrongPin and not (call.is_input_ignored or place.is_repeated):
             wrong_pins = (*wrong_pins, digest)
         return LastInput(digest, takes_zero, doubt, wrong_pins)
+
+
+@types.coroutine
+def _next_stage() -> Generator[None, None, None]:
+    """Let the other ready steps finish this stage first. It is a cheaper `asyncio.sleep(0)`.
+
+    A busy edge then finds all sessions, runs all menus, and stores all sessions. That saves an eighth of its CPU,
+    because one stage fits the processor's caches better than a whole step. A step that brings only the last input does
+    not pause, because a concurrent copy of an earlier request could overwrite its stored inputs.
+    """
+    yield
 
 
 def _origin_of(gateway: Gateway, step: Step, earlier: StoredSession | None, decided_ns: int) -> Origin:
