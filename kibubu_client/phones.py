@@ -140,6 +140,14 @@ def national(msisdn: str, currency: str) -> str:
     return "".join(filter(str.isdigit, phonenumbers.format_number(number, phonenumbers.PhoneNumberFormat.NATIONAL)))
 
 
+def typed_as_national(text: str, currency: str) -> str:
+    """Return the `national` form of a mobile number in any format, or "" if `text` is not one."""
+    region = region_of(currency)
+    if own := _numbering(region)[0].fullmatch(text):
+        return _national_prefix(region) + own[1]
+    return national(normalised(text, currency), currency)
+
+
 def country_of(msisdn: str) -> str:
     """Return the ISO 3166 country code of these E.164 digits, such as KE, or "" if it is unknown."""
     try:

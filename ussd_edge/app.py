@@ -12,7 +12,7 @@ import hashlib
 import logging
 import time
 from bisect import bisect_left
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -79,8 +79,8 @@ class StepMetrics:
     """A Prometheus collector of step counts and durations."""
 
     def __init__(self, gateways: Iterable[str]) -> None:
-        self.steps: Counter[tuple[str, str]] = Counter()  # by gateway and outcome
-        self.endings: Counter[tuple[str, str]] = Counter()  # by gateway and ending
+        self.steps = defaultdict[tuple[str, str], int](int)  # by gateway and outcome
+        self.endings = defaultdict[tuple[str, str], int](int)  # by gateway and ending
         self._buckets = {name: [0] * len(_BUCKETS_S) for name in gateways}
         self._sums_s = dict.fromkeys(self._buckets, 0.0)
 
@@ -240,9 +240,22 @@ class UssdApp:
         step = self._step_of(route, request, rest, started_s)
         if isinstance(step, Response):
             return step
-        screen, token = await (
-            self._signal(gateway, step) if step.phase in _SIGNALS else self._screen(route, step, started_s)
-        )
+        token, is_signal = "", step.phase in _SIGNALS
+        if is_signal:
+            screen = await self._signal(gateway, step)
+        elif step.tail is None and step.phase is not Phase.INPUT:
+            screen = Screen(self._words(texts.NOT_IN_USE), ends=True, outcome="unknown_service_code")
+        elif not self._handset_rate.allows(step.msisdn, started_s):
+            screen = Screen(self._words(texts.TOO_OFTEN), ends=True, outcome="handset_too_often")
+        else:
+            try:
+                screen, token = await self._steps.take(gateway, step, route.within_s)
+            except Exception as error:
+                # Log only the error's type, because its message may contain a customer's input.
+                _log.error("a step failed: %s", type(error).__name__)
+                screen = Screen(self._words(texts.BROKEN), ends=True, outcome="error")
+        if gateway.asks_status and not is_signal:
+            await _note_activity(self._store, gateway, step, ends=screen.ends)
         reply = gateway.render(step, interface.OutgoingScreen(screen.fitted, screen.ends, token))
         self._metrics.answered(gateway.name, screen.outcome, time.monotonic() - started_s)
         return Response(200, reply.body, reply.headers, reply.content_type)
@@ -298,28 +311,11 @@ class UssdApp:
             self._warned.add((gateway.name, refusal))
             _log.warning("gateways.%s.%s", gateway.name, refusal.value)
 
-    async def _signal(self, gateway: Gateway, step: Step) -> tuple[Screen, str]:
+    async def _signal(self, gateway: Gateway, step: Step) -> Screen:
         """Answer a gateway that asks whether a session is active, or reports its end."""
         if step.phase is Phase.STATUS:
-            return Screen("", ends=not await _is_session_active(self._store, gateway, step), outcome="status"), ""
+            return Screen("", ends=not await _is_session_active(self._store, gateway, step), outcome="status")
         self._metrics.endings[gateway.name, step.ending] += 1
         if gateway.asks_status:
             await _note_activity(self._store, gateway, step, ends=True)
-        return Screen("", ends=True, outcome="ended"), ""
-
-    async def _screen(self, route: _Route, step: Step, now_s: float) -> tuple[Screen, str]:
-        gateway, token = route.gateway, ""
-        if step.tail is None and step.phase is not Phase.INPUT:
-            screen = Screen(self._words(texts.NOT_IN_USE), ends=True, outcome="unknown_service_code")
-        elif not self._handset_rate.allows(step.msisdn, now_s):
-            screen = Screen(self._words(texts.TOO_OFTEN), ends=True, outcome="handset_too_often")
-        else:
-            try:
-                screen, token = await self._steps.take(gateway, step, route.within_s)
-            except Exception as error:
-                # Log only the error's type, because its message may contain a customer's input.
-                _log.error("a step failed: %s", type(error).__name__)
-                screen = Screen(self._words(texts.BROKEN), ends=True, outcome="error")
-        if gateway.asks_status:
-            await _note_activity(self._store, gateway, step, ends=screen.ends)
-        return screen, token
+        return Screen("", ends=True, outcome="ended")

@@ -102,5 +102,7 @@ class Languages:
         await self._remember(msisdn, language, seconds_max)
 
     async def _remember(self, msisdn: str, language: str, seconds_max: int) -> None:
-        with contextlib.suppress(StoreDownError):
+        try:
             await self.records.put(("language", msisdn), language, seconds_max)
+        except StoreDownError:
+            return

@@ -141,11 +141,13 @@ class DroppedSessions:
         self._records, self._clock_ms = records, records.clock_ms
 
     async def remember(self, msisdn: str, origin: Origin, screen: Screen) -> None:
-        with contextlib.suppress(StoreDownError):
+        try:
             if (stored := self._to_store(origin, screen)) is not None:
                 await self._records.put(("dropped", msisdn), stored, RESUME_S_MAX)
             elif screen.outcome not in _UNDECIDED_OUTCOMES:
                 await self._records.drop(("dropped", msisdn))
+        except StoreDownError:
+            return
 
     async def before(self, msisdn: str, origin: Origin) -> DroppedSession | None:
         """Return the phone's session before the one with this origin, or None."""

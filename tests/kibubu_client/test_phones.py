@@ -10,7 +10,16 @@ import pytest
 
 from kibubu_client import phones
 from kibubu_client.country_clock import COUNTRY_CLOCKS
-from kibubu_client.phones import REGION_OF, MsisdnError, normalise, read_phone
+from kibubu_client.phones import (
+    REGION_OF,
+    MsisdnError,
+    example_msisdn,
+    national,
+    normalise,
+    normalised,
+    read_phone,
+    typed_as_national,
+)
 
 KENYAN = [
     "0712345678", "0712 345 678", "0712-345-678", "712345678", "254712345678", "+254712345678", "+254 712 345 678",
@@ -136,3 +145,10 @@ def test_a_mobile_number_at_home_is_written_as_the_library_writes_it(currency: s
     number = phonenumbers.example_number_for_type(region, phonenumbers.PhoneNumberType.MOBILE)
     written = phonenumbers.format_number(number, phonenumbers.PhoneNumberFormat.NATIONAL)
     assert phones.national(f"{number.country_code}{number.national_number}", currency) == re.sub(r"\D", "", written)
+
+
+def test_the_national_form_of_a_typed_number_is_that_of_its_digits():
+    for currency in REGION_OF:
+        digits = example_msisdn(currency)
+        for text in (digits, f"+{digits}", f" {digits}", national(digits, currency), "256772000001", "123456", ""):
+            assert typed_as_national(text, currency) == national(normalised(text, currency), currency)

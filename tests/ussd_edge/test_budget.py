@@ -6,6 +6,7 @@ role on a real cluster are in tests/chaos/test_follower_reads.py.
 
 from __future__ import annotations
 
+import asyncio
 import sys
 from pathlib import Path
 from urllib.parse import urlencode
@@ -20,16 +21,18 @@ from tests.ussd_edge.wires import CODE, AfricasTalking
 from ussd_edge.app import EdgeSettings, UssdApp
 from ussd_edge.http_server import Request
 from ussd_edge.limits import RESUME_S_MAX
+from ussd_edge.session_memory import DroppedSessions
+from ussd_edge.steps import Steps
 from ussd_edge.store import EmbeddedStore
 
 pytestmark = pytest.mark.timeout(300)  # the first payment of a machine waits for the compiler
 # By screen: the input, its ledger calls, and the most calls of Python functions of the edge that it may take.
 SEND = (
-    ("", ["ScreenRead"], 100),
-    ("1", [], 100),
-    ("0712000003", [], 70),
-    ("120", ["ScreenRead"], 125),
-    (PIN, ["MakePayment"], 160),
+    ("", ["ScreenRead"], 98),
+    ("1", [], 78),
+    ("0712000003", [], 53),
+    ("120", ["ScreenRead"], 103),
+    (PIN, ["MakePayment"], 133),
 )
 EDGE = str(Path(ussd_edge.__file__).parent)
 
@@ -68,6 +71,23 @@ async def test_each_screen_of_a_send_stays_within_its_calls(streets):
     assert costs[-1][0].startswith("END Sent KES 120.00 to Achieng")
     assert [ledger_calls for _, ledger_calls, _ in costs] == [ledger_calls for _, ledger_calls, _ in SEND]
     assert all(calls <= most for (_, _, calls), (_, _, most) in zip(costs, SEND, strict=True)), costs
+
+
+async def test_concurrent_steps_finish_each_stage_together(streets, monkeypatch):
+    stages = []
+
+    def record(owner, name):
+        method = getattr(owner, name)
+        monkeypatch.setattr(owner, name, lambda *arguments: stages.append(name) or method(*arguments))
+
+    async with streets.edge():
+        for session in "ab":
+            await streets.app.answer(request(session, []))
+        record(Steps, "_find_by_path")
+        record(Steps, "_menu_screen")
+        record(DroppedSessions, "remember")
+        await asyncio.gather(*(streets.app.answer(request(session, ["1"])) for session in "ab"))
+    assert stages == ["_find_by_path"] * 2 + ["_menu_screen"] * 2 + ["remember"] * 2
 
 
 async def test_a_wrong_pin_is_not_sent_to_the_ledger_again_with_later_inputs(streets):

@@ -14,7 +14,6 @@ from ussd_edge.gateways.interface import Gateway, HttpCall, NoSuchPathError, Out
 from ussd_edge.limits import LIVE_SESSIONS_MAX
 
 _UNIQUE = re.compile(r"ATUid_[0-9a-f]{32}", re.ASCII)
-_PLAIN_TEXT = re.compile(rb"&text=((?:[0-9]|%2A)*+)(?![^&])")  # only digits and stars
 _CACHED_BYTES_MAX = 512
 _PATH, _END = Phase.PATH, Phase.END  # Reading an enum's member is slow.
 _ENDINGS = {"success": "success", "incomplete": "incomplete", "failed": "failed"}
@@ -25,12 +24,13 @@ def parse(call: HttpCall, service_code: str) -> Step:
         return _event(call)
     if call.path:
         raise NoSuchPathError
-    typed = _PLAIN_TEXT.search(call.body)
-    if typed is None or len(call.body) > _CACHED_BYTES_MAX:
+    before, has_text, rest = call.body.decode("latin-1").partition("&text=")
+    typed, separator, after = rest.partition("&")
+    text = typed.replace("%2A", "*")
+    if not has_text or text.strip("*0123456789") or len(call.body) > _CACHED_BYTES_MAX:
         session_id, msisdn, code, text = _read(call.body, call.currency)
     else:
-        session_id, msisdn, code, _ = _read_once(call.body.replace(typed[0], b"&text=", 1), call.currency)
-        text = typed[1].replace(b"%2A", b"*").decode()
+        session_id, msisdn, code, _ = _read_once(before, separator + after, call.currency)
     return Step(_PATH, session_id, msisdn, split_path(text), () if code == service_code else None)
 
 
@@ -40,8 +40,10 @@ def _read(body: bytes, currency: str) -> tuple[str, str, str, str]:
     return session_of(form, "sessionId"), msisdn_of(form, "phoneNumber", currency), form["serviceCode"], form["text"]
 
 
-# Apart from the text, all requests of a session are the same. The cache never sees the text, which may hold a PIN.
-_read_once = lru_cache(maxsize=LIVE_SESSIONS_MAX)(_read)
+@lru_cache(maxsize=LIVE_SESSIONS_MAX)
+def _read_once(before: str, after: str, currency: str) -> tuple[str, str, str, str]:
+    """Read the fields around the text, which stay the same in a session. The text may hold a PIN and is not cached."""
+    return _read(f"{before}&text={after}".encode("latin-1"), currency)
 
 
 def _event(call: HttpCall) -> Step:

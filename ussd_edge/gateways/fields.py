@@ -8,7 +8,6 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
-from operator import methodcaller
 from typing import Any
 from urllib.parse import parse_qsl
 
@@ -20,7 +19,6 @@ Fields = Mapping[str, str]
 _SESSION = re.compile(rf"[0-9A-Za-z_.:-]{{1,{SESSION_ID_CHARACTERS_MAX}}}", re.ASCII)
 _PHONE = re.compile(r"\+?[1-9][0-9]{8,14}", re.ASCII)
 _OPERATION = re.compile(r"[0-9]{1,3}")
-_name_and_value = methodcaller("split", "=", 1)
 _TRUE, _FALSE = frozenset({"true", "1", "yes"}), frozenset({"false", "0", "no"})
 
 
@@ -41,12 +39,12 @@ def form_fields(raw: bytes, where: str = "body", *, fold: bool = False) -> Field
 def _plain_form(raw: bytes) -> Fields | None:
     """Read a form whose only escapes are the three signs of a USSD code, which is several times as fast as parse_qsl.
     Return None for any other form, including a malformed one."""
-    text = raw.replace(b"+", b" ").replace(b"%2A", b"*").replace(b"%23", b"#").replace(b"%2B", b"+")
-    if b"%" in text or not text.isascii():
+    text = raw.decode("latin-1").replace("+", " ").replace("%2A", "*").replace("%23", "#").replace("%2B", "+")
+    if "%" in text or not text.isascii():
         return None
-    pairs = text.decode().split("&")
+    pairs = text.split("&")
     try:
-        fields = dict(map(_name_and_value, pairs))
+        fields = dict([pair.split("=", 1) for pair in pairs])
     except ValueError:
         return None
     return fields if len(fields) == len(pairs) <= FIELDS_MAX else None

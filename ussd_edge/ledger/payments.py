@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+from collections.abc import Awaitable
 
 from kibubu.payments.v1 import payments_pb2
 from msgspec.structs import replace
@@ -17,6 +18,7 @@ from ussd_edge.session_memory import ShownQuote, ShownScreens
 from ussd_edge.step_ids import StepIds, what_of
 
 RECEIPT_CHARACTERS = 10
+_PaymentKind = payments_pb2.PaymentKind.ValueType
 _ENDED = {payments_pb2.PAYMENT_END_POSTED: "ok", payments_pb2.PAYMENT_END_VOIDED: answers.WAS_STOPPED}
 _DELIVERY_ENDED = {
     payments_pb2.PAYMENT_END_POSTED: "ok",
@@ -37,16 +39,18 @@ def _answer_of_shown(shown_quote: ShownQuote) -> Answer:
 
 
 def _quoted(quote: payments_pb2.QuotePaymentResponse) -> Answer:
-    return Answer(
-        quote.status_name, quote.payee_name, fee_minor=quote.fee_minor, amount_minor=quote.amount_minor,
-        limit_minor=quote.payer_limit_minor, left_minor=quote.payer_left_today_minor, asked_name=quote.asked_name,
-        payee_number=quote.asked_number if quote.asked_name else quote.payee_number,
-        earlier_ns=quote.earlier.pay_time_ns, request_kind=quote.request_kind, requester_name=quote.requester_name,
-        requester_number=quote.requester_number, request_reference=quote.request_reference,
-        payee_account=quote.payee_account, hides_name=quote.is_name_withheld, borrow_minor=quote.borrow_minor,
-        borrow_fee_minor=quote.borrow_fee_minor, borrow_daily_fee_minor=quote.borrow_daily_fee_minor,
-        loan=_loan(quote) if quote.borrow_terms_number else None, taxes=taxes_of(quote.taxes),
-    )  # fmt: skip
+    answer = Answer(quote.status_name, quote.payee_name, quote.fee_minor)
+    answer.amount_minor, answer.payee_account = quote.amount_minor, quote.payee_account
+    answer.limit_minor, answer.left_minor = quote.payer_limit_minor, quote.payer_left_today_minor
+    answer.asked_name, answer.hides_name = quote.asked_name, quote.is_name_withheld
+    answer.payee_number = quote.asked_number if answer.asked_name else quote.payee_number
+    answer.earlier_ns, answer.taxes = quote.earlier.pay_time_ns, taxes_of(quote.taxes)
+    answer.request_kind, answer.request_reference = quote.request_kind, quote.request_reference
+    answer.requester_name, answer.requester_number = quote.requester_name, quote.requester_number
+    answer.borrow_minor, answer.borrow_fee_minor = quote.borrow_minor, quote.borrow_fee_minor
+    answer.borrow_daily_fee_minor = quote.borrow_daily_fee_minor
+    answer.loan = _loan(quote) if quote.borrow_terms_number else None
+    return answer
 
 
 def _loan(quote: payments_pb2.QuotePaymentResponse) -> Loan:
@@ -59,36 +63,23 @@ def _answer_of(outcome: payments_pb2.Outcome, shown_quote: ShownQuote | None) ->
     The name comes from the stored quote, if there is one, because for an earlier payment the node returns only the
     recipient's number.
     """
-    return Answer(
-        outcome.status_name,
-        payee_name=shown_quote.name if shown_quote is not None else outcome.payee_name,
-        fee_minor=outcome.fee_minor,
-        taxes=taxes_of(outcome.taxes),
-        balance_minor=outcome.payer_available_minor,
-        tries_left=outcome.pin_tries_left,
-        receipt=outcome.ended_receipt or outcome.receipt,
-        amount_minor=outcome.amount_minor,
-        hides_balance=outcome.balance_is_withheld,
-        secret=outcome.voucher_secret,
-        gets_minor=outcome.payee_amount_minor,
-        currency=outcome.payee_currency,
-        question=outcome.question,
-        warning=outcome.warning,
-        stop_s=_stop_s(outcome),
-        left_s=_stop_s(outcome),
-        limit_minor=outcome.payer_limit_minor,
-        left_minor=outcome.payer_left_today_minor,
-        time_ns=outcome.timestamp_ns,
-        until_ns=outcome.allowance_until_ns or outcome.expire_time_ns,
-        has_minor=outcome.payer_has_minor if outcome.HasField("payer_has_minor") else None,
-        wait_until_ns=outcome.wait_until_ns or (outcome.waiting.until_time_ns if outcome.status else 0),
-        waiting_minor=outcome.waiting.amount_minor if outcome.status else 0,
-        commission_minor=outcome.commission_minor,
-        request_kind=outcome.request_kind,
-        request_reference=outcome.request_reference,
-        institution_name=outcome.institution_name,
-        borrow_minor=outcome.borrowed_minor,
-    )
+    answer = Answer(outcome.status_name, shown_quote.name if shown_quote else outcome.payee_name, outcome.fee_minor)
+    answer.amount_minor, answer.taxes = outcome.amount_minor, taxes_of(outcome.taxes)
+    answer.balance_minor, answer.hides_balance = outcome.payer_available_minor, outcome.balance_is_withheld
+    answer.receipt, answer.time_ns = outcome.ended_receipt or outcome.receipt, outcome.timestamp_ns
+    answer.secret, answer.institution_name = outcome.voucher_secret, outcome.institution_name
+    answer.gets_minor, answer.currency = outcome.payee_amount_minor, outcome.payee_currency
+    answer.stop_s = answer.left_s = max(outcome.stop_until_ns - answer.time_ns, 0) // 1_000_000_000
+    answer.until_ns, answer.wait_until_ns = outcome.allowance_until_ns or outcome.expire_time_ns, outcome.wait_until_ns
+    answer.commission_minor, answer.borrow_minor = outcome.commission_minor, outcome.borrowed_minor
+    answer.request_kind, answer.request_reference = outcome.request_kind, outcome.request_reference
+    if answer.status != "ok":
+        answer.tries_left, answer.question, answer.warning = outcome.pin_tries_left, outcome.question, outcome.warning
+        answer.limit_minor, answer.left_minor = outcome.payer_limit_minor, outcome.payer_left_today_minor
+        answer.has_minor = outcome.payer_has_minor if outcome.HasField("payer_has_minor") else None
+        answer.wait_until_ns = answer.wait_until_ns or outcome.waiting.until_time_ns
+        answer.waiting_minor = outcome.waiting.amount_minor
+    return answer
 
 
 class PaymentAnswers:
@@ -96,23 +87,23 @@ class PaymentAnswers:
         self._client, self._msisdn, self._currency = reader.client, reader.msisdn, reader.currency
         self._reader, self._ids, self._shown = reader, ids, shown
 
-    async def answer(self, ask: asks.AskOfPayment) -> Answer:
+    def answer(self, ask: asks.AskOfPayment) -> Awaitable[Answer]:
         if isinstance(ask, asks.AskQuote):
-            return await self._quote(ask)
+            return self._quote(ask)
         if isinstance(ask, asks.AskPay):
-            return await self._pay(ask, pin=ask.pin)
+            return self._pay(ask, pin=ask.pin)
         if isinstance(ask, asks.AskAnswerChallenge):
-            return await self._pay(ask, answer=ask.answer)
-        if isinstance(ask, asks.AskFirstQuote):
-            found = await self._client.lookup_payment(self._ids.of_quote(ask.order, ask.screen), self._msisdn)
-            return _quoted(found.first_quote) if found.HasField("first_quote") else Answer(answers.NOT_MADE)
-        return await self._stop(ask)
+            return self._pay(ask, answer=ask.answer)
+        return self._first_quote(ask) if isinstance(ask, asks.AskFirstQuote) else self._stop(ask)
 
-    def _payment(self, order: Order, payment_id: bytes) -> payments_pb2.Payment:
-        payment = payments_pb2.Payment(
-            payment_id=payment_id, kind=payments_pb2.PaymentKind.ValueType(order.kind), payer_msisdn=self._msisdn,
-            payee=order.payee, amount_minor=order.amount_minor, currency=self._currency,
-        )  # fmt: skip
+    async def _first_quote(self, ask: asks.AskFirstQuote) -> Answer:
+        found = await self._client.lookup_payment(self._ids.of_quote(ask.order, ask.screen), self._msisdn)
+        return _quoted(found.first_quote) if found.HasField("first_quote") else Answer(answers.NOT_MADE)
+
+    def _filled(self, payment: payments_pb2.Payment, order: Order) -> payments_pb2.Payment:
+        """Fill in the payment in place, because protobuf serialises a message to copy it into another."""
+        payment.kind, payment.payee, payment.amount_minor = _PaymentKind(order.kind), order.payee, order.amount_minor
+        payment.payer_msisdn, payment.currency = self._msisdn, self._currency
         if order.reference or order.request or order.to_currency or order.institution:
             payment.reference, payment.pay_request_number = order.reference, order.request
             payment.payee_currency, payment.institution = order.to_currency, order.institution
@@ -124,13 +115,14 @@ class PaymentAnswers:
 
     async def _quote(self, ask: asks.AskQuote) -> Answer:
         order, needs_quote = ask.order, ask.order.needs_quote
-        if not needs_quote and (quote := await self._reader.quote(self._payment(order, b""))) is not None:
+        payment = self._filled(payments_pb2.Payment(), order)
+        if not needs_quote and (quote := await self._reader.quote(payment)) is not None:
             return _quoted(quote)
         what = what_of(order)
         shown_quote = await self._shown.quote(ask.screen, what) if needs_quote else None
         if shown_quote is not None:
             return _answer_of_shown(shown_quote)
-        payment, is_outgoing = self._payment(order, self._ids.of_quote(order, ask.screen)), order.kind in OUTGOING
+        payment.payment_id, is_outgoing = self._ids.of_quote(order, ask.screen), order.kind in OUTGOING
         quote = await (self._client.quote_outgoing if is_outgoing else self._client.quote)(payment)
         if needs_quote and quote.status_name == "ok":
             shown_quote = ShownQuote(
@@ -146,7 +138,9 @@ class PaymentAnswers:
 
     async def _pay(self, ask: asks.AskPay | asks.AskAnswerChallenge, *, pin: str = "", answer: str = "") -> Answer:
         order, step, offer = ask.order, ask.step, ask.offer
-        payment = self._payment(order, self._ids.of_payment(order, step))
+        request = payments_pb2.MakePaymentRequest(pin=pin, secret=order.secret, answer=answer)
+        payment = self._filled(request.payment, order)
+        payment.payment_id = self._ids.of_payment(order, step)
         payment.question_max = payments_pb2.QUESTION_ID_DIGITS
         payment.save_biller = order.kind is Kind.PAY_BILL
         shown_quote = await self._shown.quote(ask.screen, what_of(order)) if order.needs_quote else None
@@ -164,7 +158,6 @@ class PaymentAnswers:
             payment.payee = order.payee or shown_quote.number  # a settlement goes only to the account that was shown
         elif order.kind in OUTGOING:
             payment.quote = _LOST_QUOTE
-        request = payments_pb2.MakePaymentRequest(payment=payment, pin=pin, secret=order.secret, answer=answer)
         outcome = await self._outcome(request)
         self._client.screen_reads.note_position(outcome.position)
         if outcome.duplicate and self._ids.is_of_another_session(outcome):
@@ -267,7 +260,3 @@ class PaymentAnswers:
             receipt=payment.receipt,
             amount_minor=payment.amount_minor,
         )
-
-
-def _stop_s(outcome: payments_pb2.Outcome) -> int:
-    return max(outcome.stop_until_ns - outcome.timestamp_ns, 0) // 1_000_000_000

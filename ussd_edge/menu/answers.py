@@ -155,7 +155,8 @@ class Offer(Struct, frozen=True, gc=False):
 class Answer(Struct, gc=False):
     """The answer to any query of the menu.
 
-    `status` is a PaymentStatus name, or UNKNOWN or NOT_APPLIED if the ledger did not answer.
+    `status` is a PaymentStatus name, or UNKNOWN or NOT_APPLIED if the ledger did not answer. Frequent callers assign
+    the fields, because the constructor searches all fields for each keyword.
     """
 
     status: str

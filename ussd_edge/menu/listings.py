@@ -206,9 +206,11 @@ def _stored_lines(at: MenuState, choices: Choices) -> Asking[str | None]:
     """
     if at.is_list_lost:
         return None
-    keyed = dict(zip(LISTED[at.place.field].keys, choices, strict=False))
-    text = "\n".join(f"{key} {line}" for key, (line, _) in keyed.items())
-    offer = Offer(text, {key: accepted for key, (_, accepted) in keyed.items()})
+    lines, keyed = [], {}
+    for key, (line, accepted) in zip(LISTED[at.place.field].keys, choices, strict=False):
+        lines.append(f"{key} {line}")
+        keyed[key] = accepted
+    offer = Offer("\n".join(lines), keyed)
     kept = (yield asks.AskOffer(at.screen, _about(at), offer)).offer
     return None if kept is None else kept.text
 

@@ -35,6 +35,7 @@ class Kind(IntEnum):
 
 # These kinds leave through a partner, which supplies the recipient's name.
 OUTGOING = frozenset({Kind.PAY_UTILITY, Kind.SEND_TO_WALLET, Kind.SEND_TO_BANK, Kind.SETTLE_TO_BANK})
+IN_CASH = frozenset({Kind.CASH_OUT, Kind.CASH_IN})
 OF_SAVINGS = frozenset({Kind.SAVE, Kind.WITHDRAW_SAVINGS, Kind.LOCK_SAVINGS})
 
 

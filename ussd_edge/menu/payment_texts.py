@@ -149,7 +149,7 @@ def confirm(words: Words, order: Order, quote: Answer, *, is_agreed: bool = Fals
     else:
         name = quote.asked_name or quote.payee_name
         name = words.name_and_number(name, quote.payee_number or order.payee, _name_septets_max(order))
-    if order.kind is Kind.REDEEM_VOUCHER and not quote.amount_minor:
+    if not quote.amount_minor and order.kind is Kind.REDEEM_VOUCHER:
         return words.say(N_("Pay out voucher {original}? First ask for its amount."), original=order.original)
     if quote.asked_name:
         return about(words, _ASK_BACK, order, quote, name=name)
@@ -278,6 +278,8 @@ def about(words: Words, template: str, order: Order, answer: Answer, **values: o
 
 
 def _template(by_kind: dict[Kind, str], of_taking_back: str, order: Order, answer: Answer) -> str:
+    if not answer.request_kind and not answer.request_reference:
+        return by_kind[order.kind]
     takes_voucher_back = order.kind is Kind.REVERSAL and answer.request_kind == Kind.SEND_TO_UNREGISTERED
     return of_taking_back if takes_voucher_back else by_kind[_shown_kind(order, answer)]
 

@@ -13,7 +13,7 @@ from ussd_edge.menu import asks, fields, journeys, menus, payment_texts, texts
 from ussd_edge.menu.answers import NO_CASH, NOT_MADE, SESSION_LOST, UNANSWERED, Answer, Institution, Offer
 from ussd_edge.menu.asks import Asking, AskOffer, AskQuote
 from ussd_edge.menu.journeys import Journey
-from ussd_edge.menu.orders import Kind, Order
+from ussd_edge.menu.orders import IN_CASH, Kind, Order
 from ussd_edge.menu.paging import View
 from ussd_edge.menu.refusals import refused
 from ussd_edge.menu.state import MenuState, last_view
@@ -82,7 +82,7 @@ def _to_provider(at: MenuState, provider: Institution) -> tuple[str, ...]:
 
 def has_cents_in_cash(at: MenuState, order: Order) -> bool:
     """Return whether a cash amount has cents. An agent cannot count out cents, so one party would lose them."""
-    return order.kind in (Kind.CASH_OUT, Kind.CASH_IN) and order.amount_minor % 10**at.words.currency.exponent > 0
+    return order.kind in IN_CASH and order.amount_minor % 10**at.words.currency.exponent > 0
 
 
 def view(at: MenuState, order: Order) -> Asking[View]:

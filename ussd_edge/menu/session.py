@@ -19,6 +19,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping, Sequence
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from kibubu_client.currencies import Currency
@@ -91,15 +92,12 @@ def has_pin(dialled: Sequence[str], currency: Currency, layout: Layout) -> bool:
     return known is None or any(fields.OLD_PIN.accepts(one.strip(), currency) for one in dialled[len(known) :])
 
 
-class Progress:
+class Progress(Struct, gc=False):
     """The state of the menu after some inputs, if no later input can change it. It holds no PIN: the inputs are
     recognised by a hash that is keyed for this process."""
 
-    __slots__ = ("_hash", "_state")
-
-    def __init__(self) -> None:
-        self._state: MenuState | None = None
-        self._hash = 0
+    _state: MenuState | None = None
+    _hash: int = 0
 
     def save(self, at: MenuState) -> None:
         self._state = replace(at, inputs=(), path=at.path.copy())
@@ -143,6 +141,8 @@ def read_inputs(
             if at.is_provisional and type(at.path[-1]) is WrongPin:
                 at.is_provisional = was_provisional
             if not at.is_provisional and at.ending is None:
+                if at.place.is_last:
+                    at.order()  # so that the PIN's step finds the order in the saved state
                 progress.save(at)
         elif at.continues_after(at.ending):
             at.path.append("")
@@ -188,13 +188,14 @@ def _depth(at: MenuState) -> int:
 
 def _read(at: MenuState, raw: Input) -> Asking[None]:
     text, page, at.page, at.paid = text_of(raw), at.page, 0, None
-    order = None if at.permit or not at.place.is_last else (yield from quoting.shown_order(at))
+    is_last = at.place.is_last
+    order = None if at.permit or not is_last else (yield from quoting.shown_order(at))
     if at.phone.repeats_need_zero and _ZERO_AND_PIN.fullmatch(text) and _expected(at) is fields.PIN:
         text = text[1:]  # the screen may have asked for the 0 on an earlier page
     if not isinstance(raw, str):
         if isinstance(raw, InputResult) or at.place.field.is_secret:
             at.follow(raw)
-    elif menus.acts_without_pin(at) and (yield AskProfile()).profile.is_blocked:
+    elif is_last and menus.acts_without_pin(at) and (yield AskProfile()).profile.is_blocked:
         at.follow(at.end(texts.LOCKED, menus.BLOCKED))
     elif text == HOME:
         at.depends_on_offer = False
@@ -328,7 +329,7 @@ def _view(at: MenuState) -> Asking[View]:
         return locked
     if isinstance(place.node, Menu):
         return (yield from menus.view(at, place.node))
-    if (order := at.order()) is not None:
+    if place.is_last and (order := at.order()) is not None:
         return (yield from _payment_view(at, order))
     if place.node in standing_orders.JOURNEYS:
         return (yield from standing_orders.view(at))

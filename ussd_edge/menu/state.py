@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
 
 from msgspec import Struct
 
@@ -191,11 +192,16 @@ class MenuState(Struct, gc=False):
         return View((self.notice, *lines), self.words.back, prompt, outcome)
 
     def asking(self, expected: Field, above: str, outcome: str = "continue") -> View:
-        takes_next = expected.accepts(NEXT, self.words.currency)
-        return View((above, self.words.say(expected.prompt)), self.words.back, outcome=outcome, takes_next=takes_next)
+        return _asking(self.words, expected, above, outcome)
 
     def pages(self, view: View) -> Sequence[str]:
         return pages(view, self.words.more, self.phone.septets_max)
+
+
+@lru_cache(maxsize=256)  # a field's prompt is the same for every phone
+def _asking(words: Words, expected: Field, above: str, outcome: str) -> View:
+    takes_next = expected.accepts(NEXT, words.currency)
+    return View((above, words.say(expected.prompt)), words.back, outcome=outcome, takes_next=takes_next)
 
 
 def initial_state(phone: Phone, inputs: Sequence[Input] = (), *, is_resumed: bool = False) -> MenuState:

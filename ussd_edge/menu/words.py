@@ -16,6 +16,7 @@ from ussd_edge.septets import shortened, to_gsm
 NAME_SEPTETS_MAX = 24
 _PLAIN_NAME = re.compile(r"[A-Za-z]+(?: [A-Za-z0-9]+)*")  # such a name needs no conversion
 _MINUTE_NS = 60_000_000_000
+_TIMES = tuple(f"{hour:02}:{minute:02}" for hour in range(24) for minute in range(60))
 _MENUS_OF = {  # each placeholder stands for the main menu's items that lead to these journeys
     "{help_menu}": (journeys.RETURN_A_PAYMENT, journeys.PIN_FORGOTTEN),
     "{reversal_menu}": (journeys.RETURN_A_PAYMENT,),
@@ -87,8 +88,7 @@ class Words(Sentences):
 
     def number(self, number: str) -> str:
         """Return a phone number in its national form, and a till or agent number unchanged."""
-        msisdn = phones.normalised(number, self.currency.letters)
-        return phones.national(msisdn, self.currency.letters) if msisdn else to_gsm(number)
+        return phones.typed_as_national(number, self.currency.letters) or to_gsm(number)
 
     def name(self, name: str, number: str = "", septets_max: int = NAME_SEPTETS_MAX) -> str:
         """Return a name on one line. The number replaces a name that is missing or that phones cannot show."""
@@ -107,8 +107,7 @@ class Words(Sentences):
 
     def time(self, time_ns: int) -> str:
         """Return the local time, rounded down to the minute so that a deadline is never shown too late."""
-        local = self._clock.local(time_ns)
-        return f"{local.hour:02}:{local.minute:02}"
+        return _TIMES[(time_ns // _MINUTE_NS + self._clock.offset_minutes) % len(_TIMES)]
 
     def end_of_wait(self, time_ns: int) -> str:
         """Return the local date and time, rounded up to the minute so that nobody comes back too early."""
