@@ -126,9 +126,9 @@ class Dispatcher:
         self.schedule.pass_time(now_ns)
         self._announce()
 
-    async def flush(self) -> None:
-        """Wait until every delivery and attempt so far is in the log, including the held deliveries."""
-        self._intake.store_all()
+    async def flush(self, business: str | None = None) -> None:
+        """Wait until every delivery and attempt so far is in the log, or at least those of one business."""
+        self._intake.store_all(business)
         await self.writer.flush()
 
     def _on_written(self, draft: DeliveryDraft) -> None:
@@ -233,7 +233,7 @@ class Dispatcher:
         self.writer.add(partial(DeliveryDraft.resend, outbox=self.schedule.outbox(business), number=number, url=url))
 
     def keep(self, business: str, delivery: pb.Delivery) -> None:
-        self._intake.store_all()  # Deliveries are numbered in the order of their events.
+        self._intake.store_all(business)  # Deliveries are numbered in the order of their events.
         self.writer.add(partial(DeliveryDraft.add, outbox=self.schedule.outbox(business), delivery=delivery))
 
 
@@ -287,6 +287,9 @@ class Intake:
         receiver.held.append(held)
         receiver.unstored += 1
         self._schedule.line_up(receiver)
+        # Without a caller's key, the stored attempt tells a retry from a second payment, so it must not be lost.
+        if cause.operation is not None and cause.operation.attempt_id:
+            self.store_all()
 
     def _set_timer(self) -> None:
         if self._held and not self._has_timer:
@@ -309,8 +312,10 @@ class Intake:
     def store_through(self, held: Held) -> None:
         self._store_until(held.end_s)
 
-    def store_all(self) -> None:
-        self._store_until(math.inf)
+    def store_all(self, business: str | None = None) -> None:
+        """Store every held delivery, or those up to a business's newest."""
+        if newest := next((one for one in reversed(self._held) if business in (None, one.cause.business)), None):
+            self.store_through(newest)
 
     def _store_until(self, end_s: float) -> None:
         """Pass to the writer the deliveries that must be stored by `end_s`, and the attempted ones that follow them."""

@@ -102,7 +102,7 @@ class Receiver:
     name: str
     queues: dict[int, Queue] = field(default_factory=dict)  # by number of failed attempts
     held: deque[Held] = field(default_factory=deque)  # those not yet handed out
-    unstored: int = 0
+    unstored: int = 0  # the number of held deliveries, including those handed out
     in_flight: int = 0
     in_flight_peak: int = 0
     window: int = WINDOW_MIN

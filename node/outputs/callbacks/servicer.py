@@ -28,7 +28,7 @@ from node.service.operations.personal_data import add_payer_name
 from node.service.operations.refusals import RefusedError
 from node.service.records.record_type import long_read
 from node.service.rpc.auth import person_of, role_of
-from node.service.rpc.errors import InvalidRequestError, NotAppliedError
+from node.service.rpc.errors import InvalidRequestError, ServiceError
 from node.service.rpc.guard import Guard
 from node.service.rpc.raft_waits import ReadBarrier
 from node.service.rpc.roles import STAFF
@@ -241,9 +241,9 @@ class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):
 
     async def _history(self, caller: _Caller) -> DeliveryHistory:
         """Return the caller's deliveries, after storing those that it may have received already."""
-        with suppress(NotAppliedError, TimeoutError):  # Reading must work while nothing can be written.
+        with suppress(ServiceError, TimeoutError):  # Reading must work while nothing can be written.
             async with asyncio.timeout(limits.FLUSH_WAIT_S):
-                await self._dispatch().flush()
+                await self._dispatch().flush(caller.business)
         return DeliveryHistory(self._store, caller.business, caller.key)
 
     def _check_account(self, caller: _Caller, account: int) -> None:

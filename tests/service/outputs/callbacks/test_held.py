@@ -66,6 +66,23 @@ async def test_new_leader_sends_held_deliveries_again_and_ignores_their_old_tick
     assert await office.states() == [pb.DELIVERY_STATE_DELIVERED, *[pb.DELIVERY_STATE_PENDING] * 2]
 
 
+async def test_result_of_a_request_without_a_key_keeps_its_attempt_across_leaders(office: Office) -> None:
+    office.end_operations(attempt_id=b"12345678")
+    assert office.claim_at_once() == []
+    assert await stored(office) == (1, 1, 1)
+    parcels = office.claim_at_once()
+    await office.change_leader()
+    await office.report(parcels)
+    assert await office.states() == [pb.DELIVERY_STATE_DELIVERED]
+
+
+async def test_reading_deliveries_does_not_store_those_of_another_business(office: Office) -> None:
+    office.end_operations()
+    office.claim_at_once()
+    await office.callbacks.dispatch().flush("other")
+    assert await stored(office) == (0, 0, 0)
+
+
 async def test_failed_first_attempt_is_stored_at_once_and_retried(office: Office) -> None:
     office.end_operations()
     await office.report(office.claim_at_once(), 500)

@@ -448,7 +448,7 @@ class CourierServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ReportAttempts(self, request, context):
-        """Records the results of the attempts that an edge has made.
+        """Records the results of the attempts that an edge has made. A first attempt may be stored only after the response.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

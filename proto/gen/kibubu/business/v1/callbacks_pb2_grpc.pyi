@@ -159,7 +159,7 @@ class CourierServiceStub:
     ClaimParcels: _grpc.UnaryUnaryMultiCallable[_callbacks_pb2.ClaimParcelsRequest, _callbacks_pb2.ClaimParcelsResponse]
     """Claims callbacks that are due. If none is due, the call waits a few seconds for one."""
     ReportAttempts: _grpc.UnaryUnaryMultiCallable[_callbacks_pb2.ReportAttemptsRequest, _callbacks_pb2.ReportAttemptsResponse]
-    """Records the results of the attempts that an edge has made."""
+    """Records the results of the attempts that an edge has made. A first attempt may be stored only after the response."""
 
 @_typing.type_check_only
 class CourierServiceAsyncStub(CourierServiceStub):
@@ -171,7 +171,7 @@ class CourierServiceAsyncStub(CourierServiceStub):
     ClaimParcels: _aio.UnaryUnaryMultiCallable[_callbacks_pb2.ClaimParcelsRequest, _callbacks_pb2.ClaimParcelsResponse]  # type: ignore[assignment]
     """Claims callbacks that are due. If none is due, the call waits a few seconds for one."""
     ReportAttempts: _aio.UnaryUnaryMultiCallable[_callbacks_pb2.ReportAttemptsRequest, _callbacks_pb2.ReportAttemptsResponse]  # type: ignore[assignment]
-    """Records the results of the attempts that an edge has made."""
+    """Records the results of the attempts that an edge has made. A first attempt may be stored only after the response."""
 
 class CourierServiceServicer(metaclass=_abc_1.ABCMeta):
     """Distributes callbacks to the API edges, which send them. A callback that an edge claims and does not report on in
@@ -192,6 +192,6 @@ class CourierServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _callbacks_pb2.ReportAttemptsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_callbacks_pb2.ReportAttemptsResponse, _abc.Awaitable[_callbacks_pb2.ReportAttemptsResponse]]:
-        """Records the results of the attempts that an edge has made."""
+        """Records the results of the attempts that an edge has made. A first attempt may be stored only after the response."""
 
 def add_CourierServiceServicer_to_server(servicer: CourierServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
