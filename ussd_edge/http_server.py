@@ -15,7 +15,7 @@ import logging
 import math
 import ssl
 from collections import deque
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from email.utils import formatdate
 from http import HTTPStatus
 from typing import Any
@@ -23,7 +23,6 @@ from urllib.parse import unquote
 
 import httptools
 from msgspec import Struct
-from msgspec.structs import replace
 
 from kibubu_shared.process.http import HEAD_BYTES_MAX, KEEP_ALIVE_S, REQUEST_S, STOP_S
 from ussd_edge.limits import BODY_BYTES_MAX, CONNECTIONS_MAX
@@ -31,7 +30,6 @@ from ussd_edge.limits import BODY_BYTES_MAX, CONNECTIONS_MAX
 PLAIN_TEXT = b"text/plain; charset=utf-8"
 _REQUEST_BYTES_MAX = HEAD_BYTES_MAX + 2 * BODY_BYTES_MAX  # with the framing and trailers of a chunked body
 _CHECKS_PER_TIMEOUT = 10
-KNOWN_HEADS_MAX, _KNOWN_HEAD_BYTES_MAX = 16, 512  # for each connection
 _STATUS_LINES = {one.value: f"HTTP/1.1 {one.value} {one.phrase}\r\n".encode() for one in HTTPStatus}
 _log = logging.getLogger("kibubu.ussd")
 
@@ -40,7 +38,7 @@ class Request(Struct, frozen=True, gc=False):
     method: str
     path: str
     query: bytes
-    headers: Mapping[bytes, bytes]  # by lower-case name; the first value, but all values of X-Forwarded-For
+    headers: dict[bytes, bytes]  # by lower-case name; the first value, but all values of X-Forwarded-For
     body: bytes | None  # None if it is larger than BODY_BYTES_MAX
     address: str
     certificate: bytes = b""  # the client's, in DER, as the TLS handshake verified it
@@ -103,10 +101,10 @@ class HttpServer:
         A write between two requests wakes the peer each time, and evicts the handler from the processor's caches.
         """
         if not self._unsent:
-            self.loop.call_soon(self._send_all)
+            self.loop.call_soon(self.send_all)
         self._unsent.append((connection, response, has_body, stays_open))
 
-    def _send_all(self) -> None:
+    def send_all(self) -> None:
         unsent, self._unsent = self._unsent, []
         for connection, response, has_body, stays_open in unsent:
             try:
@@ -136,7 +134,6 @@ class _Connection(asyncio.Protocol):
         self._is_head_open, self._request_bytes = True, 0
         self._url = self._body = b""
         self._headers: dict[bytes, bytes] = {}
-        self._known_heads: dict[bytes, tuple[Request, int]] = {}  # each as parsed, and the length of its body
         self.deadline_s = self.waits_since_s = math.inf
 
     def connection_made(self, transport: Any) -> None:
@@ -169,33 +166,12 @@ class _Connection(asyncio.Protocol):
 
     # --- reading ----------------------------------------------------------------------------------------------------
 
+    def eof_received(self) -> None:
+        self._server.send_all()  # The transport closes next, but a client that has only stopped writing still reads.
+
     def data_received(self, data: bytes) -> None:
-        """A gateway's heads differ only in their Content-Length. So a request that arrives whole and alone is not
-        parsed if the parser has accepted the same head, byte for byte, with a body of the same length."""
         if self._is_over:
             return
-        if self._is_reading or self._requests or self._request_bytes:
-            self._parse(data)
-            return
-        head, _, body = data.partition(b"\r\n\r\n")
-        if (known := self._known_heads.get(head)) is not None and known[1] == len(body):
-            self._queue(replace(known[0], body=body), stays_open=True)
-        else:
-            self._parse(data)
-            self._remember_head(head, body)
-
-    def _remember_head(self, head: bytes, body: bytes) -> None:
-        if not body.strip() or len(self._requests) != 1 or self._is_reading or len(head) > _KNOWN_HEAD_BYTES_MAX:
-            return
-        request, stays_open = self._requests[0]
-        if request is None or not stays_open or request.query:  # a query may contain a PIN
-            return
-        if request.body == body and b"content-length" in request.headers:
-            if len(self._known_heads) >= KNOWN_HEADS_MAX:
-                self._known_heads.clear()
-            self._known_heads[head] = replace(request, body=b""), len(body)
-
-    def _parse(self, data: bytes) -> None:
         self._request_bytes += len(data)
         try:
             try:

@@ -7,9 +7,10 @@ import contextlib
 
 import httpx
 import pytest
+import uvloop
 
 from kibubu_shared.process.http import HEAD_BYTES_MAX
-from ussd_edge.http_server import KNOWN_HEADS_MAX, HttpServer, Response
+from ussd_edge.http_server import HttpServer, Response
 from ussd_edge.limits import BODY_BYTES_MAX
 
 GET = b"GET /%b HTTP/1.1\r\nHost: edge\r\n\r\n"
@@ -215,39 +216,15 @@ async def test_a_stop_lets_the_request_in_progress_finish():
         await stopping
 
 
-POST = b"POST /%b HTTP/1.1\r\nContent-Length: 2\r\n\r\n"
+def test_a_client_that_stops_writing_gets_an_immediate_response():
+    async def ask():
+        async with served() as site:
+            reader, writer = await site.connect()
+            writer.write(GET % b"a")
+            writer.write_eof()
+            return await rest(reader)
 
-
-@pytest.mark.parametrize(
-    ("parts", "bodies"),
-    [
-        ([POST % b"a" + b"cd"], [b"cd"]),
-        ([POST % b"a" + b"c", b"d"], [b"cd"]),
-        ([POST % b"a" + b"cd" + POST % b"a" + b"ef"], [b"cd", b"ef"]),
-        ([b"POST /a HTTP/1.1\r\nContent-Length: 41\r\n\r\n", POST % b"a" + b"cd"], [POST % b"a" + b"cd"]),
-    ],
-)
-async def test_a_known_head_does_not_change_where_a_request_ends(parts, bodies):
-    async with served() as site:
-        reader, _ = await site.connect(POST % b"a" + b"ab")
-        await reader.readuntil(b"/a")
-        (connection,) = site.server.connections
-        assert connection._known_heads
-        for part in parts:
-            connection.data_received(part)
-        for _ in bodies:
-            await reader.readuntil(b"/a")
-    assert [one.body for one in site.requests] == [b"ab", *bodies]
-
-
-async def test_known_heads_are_bounded_and_hold_no_query_or_body():
-    async with served() as site:
-        reader, writer = await site.connect()
-        for path in [*(b"a%d" % number for number in range(KNOWN_HEADS_MAX + 1)), b"a?pin=2468", b"a" * 600]:
-            writer.write(POST % path + b"ab")
-            await reader.readuntil(b"/a")
-        (connection,) = site.server.connections
-        assert [(one.path, one.body) for one, _ in connection._known_heads.values()] == [(f"/a{KNOWN_HEADS_MAX}", b"")]
+    assert uvloop.run(ask()).endswith(b"/a")
 
 
 async def test_a_response_that_cannot_be_sent_does_not_hold_back_the_others():

@@ -192,7 +192,8 @@ class MenuState(Struct, gc=False):
         return View((self.notice, *lines), self.words.back, prompt, outcome)
 
     def asking(self, expected: Field, above: str, outcome: str = "continue") -> View:
-        return _asking(self.words, expected, above, outcome)
+        build = _asking.__wrapped__ if above else _asking  # The text above a prompt may be about the customer.
+        return build(self.words, expected, above, outcome)
 
     def pages(self, view: View) -> Sequence[str]:
         return pages(view, self.words.more, self.phone.septets_max)
