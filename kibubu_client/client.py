@@ -60,8 +60,10 @@ class Client(LedgerCalls, PaymentCalls, CustomerCalls, DestinationCalls, Overdra
     async def feed(self, from_position: int = 1, from_offset: int = 0, **wanted: bool) -> AsyncIterator[feed_pb2.Event]:
         """Yield every event from the given position, exactly once and in order, and keep waiting for new events.
 
-        To resume later, start after the last event that you processed.
+        To resume later, start after the last event that you processed. Only `pages` can return columns, so `in_columns`
+        and `all_brief` are ignored.
         """
+        wanted |= {"in_columns": False, "all_brief": False}
         async for page in self.pages(from_position, from_offset, **wanted):
             for event in page.events:
                 yield event

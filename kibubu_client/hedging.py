@@ -22,12 +22,20 @@ from kibubu_client.attempts import Route, failure_of
 SILENCE_S = 0.4  # longer than a normal response takes, and about as long as an election
 SILENCE_RESPONSES, SILENCE_S_MAX = 3, 1.0  # the wait after a slow response, in response times, and its limit
 BETWEEN_S_MIN, BETWEEN_S_MAX, BETWEEN_GROWTH = 0.05, 1.0, 1.2
+RECENT_S = 2.0
+
+
+def silence_s(last: tuple[float, float] | None, now_s: float, timeout_s: float) -> float:
+    """Return how long a call waits before it is hedged. `last` is when the previous such call began and ended."""
+    if last is None or now_s - last[1] > RECENT_S:
+        return SILENCE_S
+    return max(SILENCE_S, min(SILENCE_RESPONSES * (last[1] - last[0]), SILENCE_S_MAX, timeout_s / 3))
 
 
 class HedgedRequest:
     """A hedged retry of one unanswered call, which cancels that call once another node has responded.
 
-    The caller must always call `end()`, however the call ended. `last_s` is how long the last such call took.
+    The caller must always call `end()`, however the call ended.
     """
 
     def __init__(
@@ -36,7 +44,7 @@ class HedgedRequest:
         silent: Any,
         others: Sequence[str],
         ask: Callable[[str], Awaitable[Any]],
-        last_s: float = 0.0,
+        wait_s: float,
     ) -> None:
         self.answer: Any = None
         self.address = ""  # the node that responded
@@ -48,8 +56,7 @@ class HedgedRequest:
         self._ask = ask
         self._hint = ""  # the leader that the last refusal named
         self._task: asyncio.Task[None] | None = None
-        silence_s = max(SILENCE_S, min(SILENCE_RESPONSES * last_s, SILENCE_S_MAX))
-        self._timer = asyncio.get_running_loop().call_later(silence_s, self._begin) if others else None
+        self._timer = asyncio.get_running_loop().call_later(wait_s, self._begin) if others else None
 
     def _begin(self) -> None:
         self._task = asyncio.get_running_loop().create_task(self._run())

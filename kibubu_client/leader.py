@@ -21,7 +21,7 @@ from kibubu_client.errors import (
     OlderReleaseError,
     UnknownOutcomeError,
 )
-from kibubu_client.hedging import HedgedRequest
+from kibubu_client.hedging import HedgedRequest, silence_s
 from kibubu_client.reasons import METADATA
 from kibubu_client.streams import STREAMED_METHODS, StreamedMethod
 
@@ -48,7 +48,7 @@ class LeaderCaller:
         self._methods: dict[tuple[str, type[Any], str], Any] = {}
         self._route = Route(self._addresses)
         self._older_nodes_max = 0
-        self._last_s: dict[str, float] = {}  # the latest response time of each method
+        self._last: dict[str, tuple[float, float]] = {}  # when each method's latest answered call began and ended
         self._slots = defaultdict[str, CallSlots](CallSlots)  # by method, so that a burst of one delays no other
 
     def skip_older_nodes(self) -> None:
@@ -159,7 +159,7 @@ class LeaderCaller:
         address, began_s = self._route.address, time.monotonic()
         call = ask(address)
         others = [other for other in self._addresses if other != address]
-        hedge = HedgedRequest(self._route, call, others, ask, self._last_s.get(method, 0.0))
+        hedge = HedgedRequest(self._route, call, others, ask, silence_s(self._last.get(method), began_s, timeout_s))
         if waits:
             hedge.end()
         try:
@@ -172,7 +172,7 @@ class LeaderCaller:
         finally:
             hedge.end()
             attempts.maybe_happened |= hedge.maybe_happened
-        self._route.answered, self._last_s[method] = address, time.monotonic() - began_s
+        self._route.answered, self._last[method] = address, (began_s, time.monotonic())
         return answer
 
     def _method(self, address: str, stub: type[Any], method: str) -> Any:

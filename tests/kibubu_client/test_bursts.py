@@ -2,7 +2,6 @@
 
 import asyncio
 from collections import deque
-from unittest.mock import patch
 
 import pytest
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
@@ -75,14 +74,13 @@ async def test_a_cancelled_caller_loses_no_slot(has_its_turn):
     assert await take_all(slots) == has_its_turn
 
 
-async def test_one_failed_call_does_not_send_all_unanswered_calls_to_a_follower(monkeypatch):
+async def test_one_failed_call_does_not_send_all_unanswered_calls_to_a_follower():
     async def ask(address):
         asked.append(address)
         await asyncio.Future()
 
-    monkeypatch.setattr(hedging, "SILENCE_S", 0)
     route, asked = Route(("a", "b", "c")), []
-    calls = [hedging.HedgedRequest(route, None, ["b", "c"], ask) for _ in range(20)]
+    calls = [hedging.HedgedRequest(route, None, ["b", "c"], ask, 0) for _ in range(20)]
     route.move_on("a", "")
     while not asked:
         await asyncio.sleep(0.01)
@@ -91,9 +89,10 @@ async def test_one_failed_call_does_not_send_all_unanswered_calls_to_a_follower(
     assert asked == ["b"]
 
 
-@pytest.mark.parametrize(("last_s", "silence_s"), [(0, 0.4), (0.1, 0.4), (0.25, 0.75), (3, 1.0)])
-async def test_hedged_request_waits_longer_after_a_slow_response(monkeypatch, last_s, silence_s):
+@pytest.mark.parametrize(
+    ("last", "timeout_s", "silence_s"),
+    [(None, 9, 0.4), ((9.9, 10), 9, 0.4), ((9.75, 10), 9, 0.75), ((7, 10), 9, 1), ((7, 10), 1, 0.4), ((4, 7), 9, 0.4)],
+)
+def test_hedged_request_waits_longer_just_after_a_slow_response(monkeypatch, last, timeout_s, silence_s):
     monkeypatch.setattr(hedging, "SILENCE_S", 0.4)
-    with patch.object(hedging, "asyncio") as mocked:
-        hedging.HedgedRequest(Route(("a", "b")), None, ["b"], None, last_s)
-    assert mocked.get_running_loop().call_later.call_args.args[0] == silence_s
+    assert hedging.silence_s(last, 10, timeout_s) == silence_s

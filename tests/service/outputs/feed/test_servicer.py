@@ -239,6 +239,13 @@ async def test_a_payment_proposed_twice_is_told_once(books: Books) -> None:
         assert (first.outcome.duplicate, second.outcome.duplicate) == (False, True)
 
 
+@pytest.mark.parametrize("option", ["in_columns", "all_brief"])
+async def test_reader_of_events_misses_none_by_asking_for_columns(books: Books, option: str) -> None:
+    await books.pay(1)
+    async with books.client() as client:
+        assert await stored(client, **{option: True}) == await stored(client) != []
+
+
 async def test_what_comes_later_arrives(books: Books) -> None:
     async with books.client() as client:
         feed = client.feed(books.node.store.applied_position + 1, transfers=False)
