@@ -7,6 +7,7 @@ events. A row's fields have the names and the order of the columns.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import starmap
 from operator import attrgetter
 from typing import Any
 
@@ -60,7 +61,7 @@ def payments_in(pages: Iterable[feed_pb2.FollowResponse]) -> list[PaymentRow]:
     """Return the pages' payment events, without duplicates."""
     rows: list[PaymentRow] = []
     for page in pages:
-        rows += map(PaymentRow, *_columns_of(page.brief_payments))
+        rows += starmap(PaymentRow, _rows_of(page.brief_payments))
         for event in page.events:
             if event.HasField("payment") and not (outcome := (details := event.payment).outcome).duplicate:
                 payment = details.payment
@@ -78,7 +79,7 @@ def transfers_in(pages: Iterable[feed_pb2.FollowResponse]) -> list[TransferRow]:
     """Return the pages' transfers, without refused ones and duplicates."""
     rows: list[TransferRow] = []
     for page in pages:
-        rows += map(TransferRow, *_columns_of(page.brief_transfers))
+        rows += starmap(TransferRow, _rows_of(page.brief_transfers))
         for event in page.events:
             if event.HasField("transfer") and not ((result := event.transfer.result).status or result.duplicate):
                 transfer = event.transfer.transfer
@@ -91,5 +92,5 @@ def transfers_in(pages: Iterable[feed_pb2.FollowResponse]) -> list[TransferRow]:
     return sorted(rows, key=_PLACE)
 
 
-def _columns_of(message: feed_pb2.BriefPayments | feed_pb2.BriefTransfers) -> list[list[Any]]:
-    return [getattr(message, field.name)[:] for field in message.DESCRIPTOR.fields]
+def _rows_of(message: feed_pb2.BriefPayments | feed_pb2.BriefTransfers) -> Iterable[tuple[Any, ...]]:
+    return zip(*[getattr(message, field.name)[:] for field in message.DESCRIPTOR.fields], strict=True)

@@ -18,9 +18,9 @@ from itertools import islice, product
 
 import sqlalchemy as sa
 from kibubu.feed.v1 import feed_pb2 as feed
-from kibubu.payments.v1 import payments_pb2
 
 from console.database.engine import is_postgres
+from console.feed_rows import PaymentRow, TransferRow
 from console.index import name_search, queries, tables, writer
 from console.index.follower import PAGES_AT_ONCE_MAX
 from console.index.name_search import KEYS
@@ -145,6 +145,11 @@ def _fill_totals(db: sa.Connection, accounts: int, today: int) -> None:
         db.execute(sa.text(f"INSERT INTO {statement}"))
 
 
+def _append(columns: feed.BriefPayments | feed.BriefTransfers, row: PaymentRow | TransferRow) -> None:
+    for field in columns.DESCRIPTOR.fields:
+        getattr(columns, field.name).append(getattr(row, field.name))
+
+
 def _pages(position: int, accounts: int, payments: int) -> Iterator[bytes]:
     """Yield serialised feed pages of payments between random accounts, each with a fee and excise duty."""
     draw = random.Random(position)
@@ -153,20 +158,16 @@ def _pages(position: int, accounts: int, payments: int) -> Iterator[bytes]:
         for offset in range(_PAYMENTS_IN_PAGE):
             payer, amount_minor, is_bill = draw.randint(11, accounts), draw.randint(1, 5_000) * 100, offset % 10 == 0
             payee, kind = (BUSY, 3) if is_bill else (draw.randint(11, accounts), 1)
-            made = page.events.add(position=at, offset=offset, timestamp_ns=time_ns).payment
-            made.state, made.payer_account, made.payee_account = feed.PAYMENT_STATE_DONE, payer, payee
-            made.outcome.position, made.outcome.receipt = at, f"U{draw.getrandbits(36):09X}"
-            made.payment.MergeFrom(type(made.payment)(
-                payment_id=draw.randbytes(16), kind=payments_pb2.PaymentKind.ValueType(kind), currency="KES",
-                amount_minor=amount_minor,
-                reference=f"M{draw.randrange(1_000_000)}" if is_bill else "",
+            payment_id, reference = draw.randbytes(16), f"M{draw.randrange(1_000_000)}" if is_bill else ""
+            _append(page.brief_payments, PaymentRow(
+                at, offset, time_ns, feed.PAYMENT_STATE_DONE, payment_id, kind, payer, payee, amount_minor, "KES",
+                reference, b"", 0, f"U{draw.getrandbits(36):09X}", 0, at,
             ))  # fmt: skip
             for code, (credit, minor) in enumerate(((payee, amount_minor), (_FEES, 1_000), (_DUTY, 150)), 2):
-                stored = page.events.add(position=at, timestamp_ns=time_ns, payment_kind=kind).transfer
-                transfer, result = stored.transfer, stored.result
-                transfer.id, transfer.ledger, transfer.code = made.payment.payment_id, LEDGER_KES, code
-                transfer.debit_account, transfer.credit_account, transfer.amount_minor = payer, credit, minor
-                result.debit_balance_minor = result.credit_balance_minor = 10 * minor
+                _append(page.brief_transfers, TransferRow(
+                    at, 0, time_ns, kind, payment_id, payer, credit, minor, LEDGER_KES, code, 0, "", 10 * minor,
+                    10 * minor,
+                ))  # fmt: skip
         yield page.SerializeToString()
 
 
@@ -186,7 +187,7 @@ def measure_intake(index: SearchIndex, accounts: int, payments: int, server_cpu_
         writing: Future[object] = pool.submit(int)
         for at in range(0, len(encoded), PAGES_AT_ONCE_MAX):
             pages = [feed.FollowResponse.FromString(one) for one in encoded[at : at + PAGES_AT_ONCE_MAX]]
-            numbers = writer.accounts_in(event for page in pages for event in page.events)
+            numbers = writer.accounts_of(pages)
             with index.reading(60) as db:
                 batch = writer.prepare(db, pages, numbers)
             writing.result()

@@ -162,7 +162,7 @@ class Follower:
 
         It pauses between calls, so that payments have priority.
         """
-        position_min = self._seen_position  # 0 after a start, when only the leader knows it
+        position_min = self._seen_position  # If it is still 0, the next line's look-up at the leader sets it.
         await self._forget_lost_accounts()
         older, count = await self._reread_accounts(position_min or self._seen_position), _NEW_FIRST
         while True:

@@ -84,7 +84,8 @@ class Dials:
         numbers = {one.payee: parties.handle_of(one.payee, "msisdn") for some in sends for one in some or ()}
         names = {payee: parties.name_of(payee) for payee in numbers}
         are_listed = [
-            some is not None and all(self._stands(one, row[_LEDGER], numbers[one.payee], reversed_ids) for one in some)
+            some is not None
+            and all(self._is_listable(one, row[_LEDGER], numbers[one.payee], reversed_ids) for one in some)
             for some, row in zip(sends, rows, strict=True)
         ]
         profiles, add_dial = [profile_of(states, phone, as_of_ns) for phone in found], response.dials.add
@@ -103,7 +104,7 @@ class Dials:
         words = np.array([split_id(derived_id(one, "reversal")) for one in payment_ids], np.uint64).view(np.int64)
         return {payment_ids[at] for at in np.flatnonzero(self._view.store.references(words)).tolist()}
 
-    def _stands(self, send: PaymentMade, ledger: int, number: str, reversed_ids: set[int]) -> bool:
+    def _is_listable(self, send: PaymentMade, ledger: int, number: str, reversed_ids: set[int]) -> bool:
         """Return False if the send was undone or the payee's number has changed hands."""
         store, parties = self._view.store, self._view.parties
         if send.payment_id in reversed_ids or (send.was_reserved and store.pending_end(send.reference) in _UNDONE):

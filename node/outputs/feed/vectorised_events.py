@@ -82,7 +82,7 @@ def transfer_event_columns(store: LedgerStore, transfers: Transfers) -> Columns:
 
 
 def brief_transfer_columns(store: LedgerStore, transfers: Transfers) -> Columns:
-    """Return the columns of BriefTransfers, but for the events' places and times."""
+    """Return the columns of BriefTransfers, except position, offset and timestamp."""
     _fill_ends(store, transfers)
     records, outcomes = transfers.records, transfers.outcomes
     return {
@@ -164,7 +164,7 @@ class PaymentColumns:
         }  # fmt: skip
 
     def brief_columns(self) -> dict[str, Any]:
-        """Return the columns of BriefPayments, but for the events' places and times."""
+        """Return the columns of BriefPayments, except position, offset and timestamp."""
         records = self._records
         return {
             **{name: records[name] for name in ("kind", "payer_account", "payee_account", "amount_minor", "status")},

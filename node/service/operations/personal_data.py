@@ -43,11 +43,7 @@ def is_looked_up(store: LedgerStore, account: int) -> bool:
 
 
 def _looked_up(store: LedgerStore, record: Named) -> list[Party]:
-    """Return the record's parties for which `is_looked_up` holds."""
-    if store.rules < SAFEGUARDS:
-        return []
-    total, item = store.accounts_total, store.columns.item
-    return [one for one in _parties(record) if 0 < (at := one.account_number) <= total and item(at, _KIND) == _CUSTOMER]
+    return [one for one in _parties(record) if (number := one.account_number) and is_looked_up(store, number)]
 
 
 def without_names(store: LedgerStore, record: N) -> N:

@@ -271,6 +271,8 @@ async def test_events_from_whole_columns_say_what_those_of_single_records_say(pl
     )
     whole = town.pages(brief=False)
     assert len({kind for page in pages for kind in page.brief_payments.kind}) >= 8
+    kinds, all_kinds = ({one.WhichOneof("what") for page in some for one in page.events} for some in (pages, whole))
+    assert all_kinds - kinds <= {"payment", "transfer", "overdraft", "pay_request"}
     assert transfers_in(pages) == transfers_in(whole)
     for brief, one in zip(payments_in(pages), payments_in(whole), strict=True):
         is_converted = one.payee_currency not in ("", one.currency)

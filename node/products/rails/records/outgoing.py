@@ -45,8 +45,8 @@ TOKENS_MAX, TOKEN_LENGTH_MAX, UNITS_LENGTH_MAX = 4, 40, 20
 DISCOUNT_PERCENT_MAX = 25  # A discount becomes revenue, so an absurd one must not be booked.
 SEARCHED_DAYS, WANTED_MAX, SEARCH_PAGE_MAX = 3, 10_000, 500
 DOUBT_NS = 3 * DAY_S * NS  # how long the partner is asked about such a callback
-_NAMES = "id_lo id_hi payer_account payee_account amount_minor first_transfer kind ledger reference answer"
-_PAYMENT_FIELDS = itemgetter(*map((PAYMENT.names or ()).index, _NAMES.split()))  # faster than reading each field
+_FIELD_NAMES = "id_lo id_hi payer_account payee_account amount_minor first_transfer kind ledger reference answer"
+_PAYMENT_FIELDS = itemgetter(*map((PAYMENT.names or ()).index, _FIELD_NAMES.split()))  # faster than single reads
 _LEG_FIELDS = struct.Struct("<QQ64xI44x")  # from TRANSFER: id_lo, id_hi, timeout_s
 
 
@@ -153,7 +153,8 @@ def outgoing_from(view: LedgerView, record: Records, legs: Records, place: int, 
     """Describe a reserved payment whose record has the log reference `place`. Return None if no partner gets it."""
     low, high, payer, account, amount_minor, first, kind, ledger, text, answer = _PAYMENT_FIELDS(record.item())
     of_legs = [*_LEG_FIELDS.iter_unpack(legs.tobytes())]
-    if kind not in OUTGOING_KINDS or of_legs[0][2]:
+    _, _, timeout_s = of_legs[0]
+    if kind not in OUTGOING_KINDS or timeout_s:
         return None
     stored_id, (position, offset), destination = high << 64 | low, divmod(place, 1 << OFFSET_BITS), None
     if kind != PaymentKind.BUY_AIRTIME and (destination := DESTINATION.read(view.store, stored_id)) is None:
@@ -201,7 +202,7 @@ def is_outgoing(stored: StoredPayment) -> bool:
 
 
 class Standing(Struct, frozen=True, gc=False):
-    """The applied state of an outgoing payment at one moment."""
+    """The applied state of an outgoing payment at one moment. `standing_with` derives its flags."""
 
     payment: Outgoing
     progress: Progress
