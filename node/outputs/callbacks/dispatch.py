@@ -199,7 +199,7 @@ class Dispatcher:
                 yield item
 
     def _join_first_attempt(self, item: Item) -> bool:
-        """Let the attempt that began before the delivery was stored settle its item. Return False if there is none."""
+        """Let the attempt that began before the delivery was stored settle its item. Return whether one does."""
         held = self.schedule.sent_early.pop((item.receiver.outbox.business, item.number, item.turn), None)
         if held is None:
             return False
