@@ -156,8 +156,12 @@ def test_every_process_serves_its_metrics_with_units_in_the_names(
 
 def test_prometheus_scrapes_every_process_and_evaluates_every_rule(cluster: Layout, operator: Caller) -> None:
     wait_for(lambda: promql(cluster, "count(up == 1)") == len(NODE_IDS) + 6)
-    answer = httpx.get(f"http://{cluster.prometheus_address}/api/v1/rules", timeout=10).json()
-    rules = [rule for group in answer["data"]["groups"] for rule in group["rules"]]
+
+    def groups():
+        return httpx.get(f"http://{cluster.prometheus_address}/api/v1/rules", timeout=10).json()["data"]["groups"]
+
+    wait_for(lambda: all(group["evaluationTime"] for group in groups() if group["interval"] < 60))
+    rules = [rule for group in groups() for rule in group["rules"]]
     assert len(rules) > 15
     assert [rule["name"] for rule in rules if rule["health"] == "err"] == []
 

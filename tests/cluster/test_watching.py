@@ -162,7 +162,7 @@ def test_prometheus_has_data_for_every_panel_and_every_rule(
         dial(cluster, payer, f"1*{payee}*20*{DEMO_PIN}")
         pay(operator, payer, payee, 2_000, pin="1357")
         pay_out(api, payee)
-        time.sleep(1)  # until the next scrape
+        time.sleep(2.5)  # half of the time between two scrapes
         missing = {question for question in missing if not has_data(question)}
     assert not missing, "\n".join(missing)
     for wrong in ('sum(up{job="nodes"}) or vector(0) > 1', "kibubu_raft_role > kibubu_queue_entries"):
