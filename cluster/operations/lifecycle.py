@@ -5,6 +5,8 @@ from __future__ import annotations
 import contextlib
 import shutil
 from collections.abc import Callable, Collection, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from itertools import compress
 
 from cluster.operations import credentials, documents
 from cluster.operations.profiles import apply_profile, preview_profile
@@ -32,6 +34,7 @@ from kibubu_shared.admin.layout import (
     OPERATOR,
     PROMETHEUS,
     REVIEW,
+    SIMULATOR,
     SMS,
     Layout,
 )
@@ -285,12 +288,15 @@ def _prometheus_program(say: Say) -> str | None:
 
 
 def down(layout: Layout, say: Say) -> int:
-    """Stop the running services in reverse start order, and return their number."""
+    """Stop the running services, and return their number. Those that no other service depends on stop together."""
+    in_turn = [SIMULATOR, *reversed(NODE_IDS), FRAUD]
+    together = [name for name in (GRAFANA, *reversed(layout.services)) if name not in in_turn]
     stopped = 0
-    for name in (GRAFANA, *reversed(layout.services)):
-        if processes.stop(layout.pid_file(name)):
-            say(f"stopped {name}")
-            stopped += 1
+    with ThreadPoolExecutor(len(together)) as pool:
+        for names, each in ((together, pool.map), (in_turn, map)):
+            for name in compress(names, each(processes.stop, map(layout.pid_file, names))):
+                say(f"stopped {name}")
+                stopped += 1
     return stopped
 
 

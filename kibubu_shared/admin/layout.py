@@ -82,7 +82,7 @@ class Layout:
 
     @property
     def services(self) -> tuple[str, ...]:
-        """Return the services in start order. They stop in reverse order."""
+        """Return the services in start order."""
         airtime = (SIMULATOR, CONNECTORS) if self.has_simulator else ()
         return (FRAUD, *NODE_IDS, EDGE, SMS, REVIEW, API, *airtime, PROMETHEUS)
 
