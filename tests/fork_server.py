@@ -25,7 +25,7 @@ IMPORTS = {
     **{one: f"{one}.__main__" for one in ("ussd_edge", "ussd_edge.sms", "console", "api_edge", "connectors")},
     "connectors.simulator": "connectors.simulator.__main__",
 }  # fmt: skip
-START_S = 1.0  # An added delay. It exceeds the election time-out, so that a restarted leader has been missed.
+RESTART_S = 1.0  # An added delay. It exceeds the election time-out, so that a restarted leader has been missed.
 _READ_AT_START = ("PYTHON", "LD_", "GRPC_", "KIBUBU_CACHE", "TZ")
 
 
@@ -121,7 +121,8 @@ def _become(module, arguments, folder, environment, log):
     os.environ.update(environment)
     tempfile.tempdir, sys.argv[1:] = None, arguments
     sys.orig_argv = [sys.executable, "-m", module, *arguments]  # A node executes this again to install a snapshot.
-    time.sleep(START_S)
+    if module == "node" and Path(log).stat().st_size:
+        time.sleep(RESTART_S)
     sys.modules.pop(module if module == "fraud.serve" else f"{module}.__main__", None)
     runpy.run_module(module, run_name="__main__", alter_sys=True)
 

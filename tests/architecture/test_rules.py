@@ -27,6 +27,8 @@ def sources() -> list[Path]:
 
 
 def unsafe_lines(source: str) -> list[str]:
+    if not any(name in source for name in FORBIDDEN_MODULES | FORBIDDEN_CALLS):
+        return []
     found = []
     for node in ast.walk(ast.parse(source)):
         if isinstance(node, ast.Import):

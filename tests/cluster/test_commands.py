@@ -39,7 +39,7 @@ def benched(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, str, list[d
     """The home of one run, what it printed and its rows."""
     home = tmp_path_factory.mktemp("benched")
     only = ("--only", "transfers batch 1,000", "--only", "payments batch 1 clients 256")
-    done = kibubu(home, "bench", *only, "--seconds", "1", "--repeats", "1")
+    done = kibubu(home, "bench", *only, "--seconds", "1", "--repeats", "1", "--accounts", "1000")
     assert done.returncode == 0, done.stdout + done.stderr
     (written,) = (home / "bench-results").glob("*.json")
     return home, done.stdout, json.loads(written.read_text(encoding="utf-8"))["results"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cache
 from typing import Any
 
 import numpy as np
@@ -83,6 +84,7 @@ class Leader:
         return quote_of(self.view, payments_pb2.Payment(**(SENT | changes)))
 
 
+@cache
 def tariffs_with_stop(stop_s: int) -> DatedTariffs:
     """The sample, with so many seconds in which a send may be stopped."""
     body = (SAMPLE_FOLDER / "kenya-2023-07-29.toml").read_bytes()
