@@ -2,11 +2,12 @@
 
 import itertools
 import os
-import re
 import subprocess
 from pathlib import Path
 
 import pytest
+
+from tests import lanes
 
 RUN = Path(__file__).parents[1] / "run"
 
@@ -23,21 +24,24 @@ def run(folder, lane="nothing", status=1):
 
 def test_each_test_is_in_one_lane(tmp_path):
     assert run(tmp_path) == 0
-    lanes = (tmp_path / "lanes").read_text().splitlines()
-    paths = set(re.findall(r"tests/\S+", " ".join(lanes)))
-    assert all((RUN.parents[1] / path).exists() for path in paths)
-    for path in (*paths, "tests/any_other"):
-        for marks in itertools.product(["(long)"], ["cluster", "not cluster"], ["unhurried", "not unhurried"]):
-            assert sum(takes(lane, path, set(marks)) for lane in lanes) == 1
+    commands = (tmp_path / "lanes").read_text().splitlines()
+    assert not [one for one in commands if "tests/" in one], "markers alone choose a lane's tests"
+    for marks in itertools.product(["(long)"], ["cluster", "not cluster"], ["unhurried", "not unhurried"]):
+        assert sum(set(one.rpartition(" -m ")[2].split(" and ")) <= set(marks) for one in commands) == 1
 
 
-def takes(lane, path, marks):
-    options, _, expression = lane.rpartition(" -m ")
-    named = [word for word in options.split() if word.startswith("tests/")] or [path]
-    return path in named and f"--ignore={path}" not in options.split() and set(expression.split(" and ")) <= marks
+def test_the_lanes_name_only_existing_tests():
+    named = (*lanes.ONLY_COMPUTE, *lanes.INSTALLING, *lanes.LONGEST, lanes.DAYS, lanes.GUARDS, lanes.SEEDS)
+    assert [path for path in named if not (RUN.parents[1] / path).exists()] == []
 
 
-@pytest.mark.parametrize("lane", ["not?unhurried", "unhurried?and?not?cluster", "--ignore=*", "loadfile*"])
+def test_the_days_of_one_database_go_to_one_worker():
+    days = ("test_a.py::test[sqlite]", "test_b.py::test[sqlite-1]", "test_a.py::test[postgresql]")
+    first, second, third = (lanes.group_of(lanes.DAYS + one) for one in days)
+    assert first == second != third
+
+
+@pytest.mark.parametrize("lane", ["not?unhurried", "unhurried?and?not?cluster", "loadfile*"])
 @pytest.mark.parametrize("status", [1, 139])
 def test_a_failure_or_a_crash_fails_the_run(tmp_path, lane, status):
     assert run(tmp_path, lane, status) == 1

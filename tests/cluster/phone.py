@@ -20,7 +20,6 @@ from kibubu_shared.admin.ids import new_id
 from kibubu_shared.admin.layout import Layout
 
 Customer = Callable[..., str]
-_TLS = httpx.create_ssl_context()  # else each request reads all authorities anew, which takes far longer than a screen
 
 
 def dial(layout: Layout, msisdn: str, text: str, session: str = "s1", code: str = SERVICE_CODE) -> str:
@@ -40,7 +39,7 @@ def dial_now(layout: Layout, msisdn: str, text: str, session: str = "s1", code: 
         "networkCode": "63902",
         "text": text,
     }
-    answer = httpx.post(f"http://{layout.edge_address}/ussd/africastalking", data=form, timeout=15, verify=_TLS)
+    answer = httpx.post(f"http://{layout.edge_address}/ussd/africastalking", data=form, timeout=15)
     assert answer.status_code == 200, answer.text
     return answer.text
 
@@ -57,10 +56,11 @@ def avoid_midnight() -> None:
 
 
 def wait_for(what: Callable[[], object], timeout_s: float = 30) -> None:
-    end_s = time.monotonic() + timeout_s
+    began_s = time.monotonic()
     while not what():
-        assert time.monotonic() < end_s, "it did not come about in time"
-        time.sleep(0.05)
+        waited_s = time.monotonic() - began_s
+        assert waited_s < timeout_s, "it did not come about in time"
+        time.sleep(min(max(0.05, waited_s / 30), 0.5))  # Some conditions fetch a whole page.
 
 
 def pay(
@@ -78,5 +78,5 @@ def promql(layout: Layout, query: str) -> float:
     if shutil.which("prometheus") is None:
         pytest.skip("Debian's prometheus is not here and cannot be installed")
     url = f"http://{layout.prometheus_address}/api/v1/query"
-    result = httpx.get(url, params={"query": query}, timeout=10, verify=_TLS).json()["data"]["result"]
+    result = httpx.get(url, params={"query": query}, timeout=10).json()["data"]["result"]
     return float(result[0]["value"][1]) if result else -1.0

@@ -1,0 +1,68 @@
+"""Decides in which lane of tests/run a test runs, in which order, and beside which others in one worker."""
+
+import pytest
+from xdist.scheduler import LoadFileScheduling
+
+ONLY_COMPUTE = (
+    "tests/ledger/", "tests/simulation/", "tests/ussd_edge/menu/", "tests/payments/", "tests/architecture/",
+    "tests/kibubu_shared/tables/", "tests/fraud/simulate/", "tests/kibubu_shared/process/test_kernel_cache.py",
+    *(f"tests/fraud/test_{name}.py" for name in ("comparison", "journeys", "holdout", "model", "trees", "tuning")),
+    *(f"tests/storage/books/test_{name}.py" for name in ("closings", "id_runs", "row_chunks", "row_store", "verify")),
+    *(f"tests/cluster/chaos/test_{name}.py" for name in ("checker", "saved_run")),
+    *(f"tests/cluster/bench/test_{name}.py" for name in ("compare", "report")),
+    "tests/service/test_warm_up.py", "tests/kibubu_client/test_phones.py", "tests/ussd_edge/test_catalogues.py",
+    "tests/ussd_edge/gateways/test_formats.py",
+)  # fmt: skip
+INSTALLING = (
+    "tests/install/test_application.py",
+    "tests/install/test_extras.py",
+    "tests/install/deploy/test_images.py",
+)
+LONGEST = (  # The host test needs most of the processors, and the files that follow it mostly wait.
+    "tests/hosts/test_manual.py", "tests/connectors/fspiop/", "tests/cluster/profile/", "tests/chaos/",
+)  # fmt: skip
+DAYS, GUARDS, SEEDS = "tests/console/days/", "tests/guards/", "tests/simulation/test_seeds.py"
+
+
+def mark(items):
+    for item in items:
+        if item.nodeid.startswith(ONLY_COMPUTE):
+            item.add_marker(pytest.mark.unhurried)
+        if item.get_closest_marker("unhurried"):  # it gets no processor while a cluster beside it is under load
+            item.add_marker(pytest.mark.timeout(3_600), append=False)
+
+
+def sort(items):
+    """A worker's shared cluster uses the processors until the worker ends, so the files that need it come last."""
+    sharing = {item.path for item in items if "cluster" in item.fixturenames}
+    items.sort(key=lambda item: (item.path in sharing, _turn(item)))
+
+
+def _turn(item):
+    """The unhurried lane first installs and compiles what the last clusters will need. It ends with the seeds, which
+    can use all processors."""
+    name = item.nodeid
+    if name.startswith(INSTALLING):
+        return (0,) if item.get_closest_marker("unhurried") else (5,)
+    if name.startswith(LONGEST) and item.get_closest_marker("cluster"):
+        return 1, [name.startswith(path) for path in LONGEST].index(True)
+    if name.startswith(DAYS):
+        return (
+            3,
+            group_of(name),
+            "tomorrow" in item.fixturenames,  # The morning after ends the days.
+            "pair" in item.fixturenames,  # A pair adds bank statements.
+            "anchored" in item.name,  # The anchor needs a minute without a restart of the console.
+            "test_compliance_worker" not in name,  # It restarts the console.
+        )
+    return (4,) if name.startswith((GUARDS, SEEDS)) else (2,)
+
+
+def group_of(name):
+    """Return the same text for tests that one worker must run: those of a file, or the days on one database."""
+    file, _, test = name.partition("::")
+    return DAYS + "postgresql" * ("postgresql" in test) if file.startswith(DAYS) else file
+
+
+class GroupScheduling(LoadFileScheduling):
+    _split_scope = staticmethod(group_of)
