@@ -16,6 +16,7 @@ from cluster.packages import TEST_CACHE
 # The kernels' own digest covers their sources, Numba and Python. These two also affect the compiled code.
 _TOOLS = (Path(__file__).parents[1] / "kibubu_shared/process/kernel_cache.py").read_bytes() + version("numpy").encode()
 KEPT = TEST_CACHE / "kernels" / hashlib.sha256(_TOOLS).hexdigest()[:8]
+BYTECODE = TEST_CACHE / "bytecode"  # of installed packages (tests/install/environments.py)
 UNUSED_S_MAX = 7 * 86_400
 
 
@@ -40,6 +41,9 @@ def main() -> None:
     for folder in KEPT.parent.glob("*/kernels-*"):
         if time.time() - folder.stat().st_mtime > UNUSED_S_MAX:
             shutil.rmtree(folder, ignore_errors=True)
+    for path in BYTECODE.glob("[!t]*"):  # Unfinished files begin with `tmp`.
+        if time.time() - path.stat().st_ctime > UNUSED_S_MAX:  # Each new link to a file sets this time.
+            path.unlink(missing_ok=True)
 
 
 if __name__ == "__main__":

@@ -1,9 +1,10 @@
 """Builds the distributions once, and makes environments in seconds: uv links the libraries from its cache, and bytecode
-and kernels are those that this checkout has compiled. The files are hard links, so never change their mode or owner."""
+and kernels are those that were compiled before. The files are hard links, so never change their mode or owner."""
 
 import atexit
 import fcntl
 import functools
+import hashlib
 import os
 import runpy
 import shutil
@@ -12,15 +13,21 @@ import subprocess
 import sys
 import sysconfig
 import tempfile
+import time
+from contextlib import suppress
 from pathlib import Path
 
 from uv import find_uv_bin
+
+from cluster.packages import TEST_CACHE
+from tests.kernels import BYTECODE, UNUSED_S_MAX
 
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGING = ROOT / "deploy" / "packaging"
 PROJECTS = {"kibubu": ROOT, "kibubu-host": PACKAGING / "host", "kibubu-client": PACKAGING / "client"}
 # Taken before any test moves HOME, for there are pip's settings and uv's cache.
 OUTSIDE = {name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "KIBUBU_", "VIRTUAL_"))}
+_UNCHECKED = struct.pack("<IQ", 1, 0)  # Bytecode with this header holds whatever its source's time is (PEP 552).
 WARM_UP = {  # by the folder in which an installation looks for the kernels
     "node/ledger": "import gc; gc.set_threshold(50_000); from node.warm_up import warm_up; warm_up()",
     "fraud": (
@@ -49,15 +56,37 @@ def scratch() -> Path:
 
 def once(name: str, make) -> Path:
     """A folder that `make` has filled: once for all lanes of tests/run, in the one that asks first."""
-    folder = Path(os.environ.get("TESTS_BUILT") or scratch()) / name
-    with folder.with_name(f"{name}.lock").open("a+b") as lock:
+    return _filled(Path(os.environ.get("TESTS_BUILT") or scratch()) / name, make)
+
+
+def kept(name: str, inputs, make) -> Path:
+    """Return a folder that `make` has filled, in this run or in an earlier one with the same `inputs`."""
+    parent = TEST_CACHE / name
+    parent.mkdir(parents=True, exist_ok=True)
+    folder = _filled(parent / hashlib.sha256(repr(inputs).encode()).hexdigest()[:12], make)
+    folder.with_suffix(".lock").touch()
+    for lock in parent.glob("*.lock"):
+        with suppress(FileNotFoundError):  # Another process may remove it first.
+            if time.time() - lock.stat().st_mtime > UNUSED_S_MAX:
+                lock.unlink()
+                shutil.rmtree(lock.with_suffix(""))
+    return folder
+
+
+def _filled(folder: Path, make) -> Path:
+    with folder.with_name(f"{folder.name}.lock").open("a+b") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if not lock.seek(0, os.SEEK_END):
+        if not (lock.seek(0, os.SEEK_END) and folder.exists()):
+            lock.truncate(0)
             shutil.rmtree(folder, ignore_errors=True)  # what a failed try has left
             folder.mkdir()
             make(folder)
             lock.write(b"made")
     return folder
+
+
+def link_or_copy(*sources: Path, into: Path) -> None:
+    run("cp", "-al" if sources[0].stat().st_dev == into.stat().st_dev else "-a", *sources, into)
 
 
 @functools.cache
@@ -107,22 +136,61 @@ def site_packages(folder: Path) -> Path:
 
 
 def bring_bytecode(folder: Path) -> None:
-    """Of every source that is the same as here. Python checks the time of the source, so that is filled in anew."""
+    """Give an environment the bytecode that the tests' cache or this checkout has for identical sources.
+
+    Python does not compare this bytecode with its source again, so whoever changes a source must compile it.
+    """
     site = site_packages(folder)
-    if site.parent.name != f"python{sysconfig.get_python_version()}":
-        return
-    origins = (Path(sysconfig.get_path("purelib")), ROOT, ROOT / "proto" / "gen")
-    suffix = f".{sys.implementation.cache_tag}.pyc"
-    for origin, package in [(origin, package.name) for origin in origins for package in site.iterdir()]:
-        for compiled in (origin / package).rglob(f"*{suffix}"):
-            source = compiled.parent.with_name(compiled.name.replace(suffix, ".py"))
-            twin, target = site / source.relative_to(origin), site / compiled.relative_to(origin)
-            if target.exists() or not (source.exists() and twin.exists()):
-                continue
-            code = compiled.read_bytes()
-            if code[8:16] == _stamp(source) and source.read_bytes() == twin.read_bytes():
-                target.parent.mkdir(exist_ok=True)
-                target.write_bytes(code[:8] + _stamp(twin) + code[16:])
+    origins = (sysconfig.get_path("purelib"), ROOT, ROOT / "proto" / "gen")
+    for source, compiled in _modules(site):
+        if _exists(target := f"{site}/{compiled}"):
+            continue
+        stored = _place_in_cache(site, source, compiled)
+        if _exists(stored) or any(_store(origin, source, compiled) == stored for origin in origins):
+            Path(target).parent.mkdir(exist_ok=True)
+            try:
+                os.link(stored, target)
+            except OSError:  # The cache is on another file system.
+                shutil.copy(stored, target)
+
+
+def keep_bytecode(folder: Path) -> None:
+    """Store what Python has compiled in an environment. A new clone has no bytecode, least of all for other Pythons."""
+    site = site_packages(folder)
+    for source, compiled in _modules(site):
+        _store(site, source, compiled)
+
+
+def _modules(site: Path):
+    """Yield the relative paths of each source and its bytecode. They are thousands, and text is faster than `Path`."""
+    suffix = f"cpython-3{site.parent.name.removeprefix('python3.')}.pyc"
+    for folder, _, names in os.walk(site):
+        inside = f"{folder}/".removeprefix(f"{site}/")
+        yield from ((inside + one, f"{inside}__pycache__/{one[:-2]}{suffix}") for one in names if one.endswith(".py"))
+
+
+def _store(root, source: str, compiled: str) -> str | None:
+    """Copy a source's bytecode to the cache and return its place there, unless it is missing or outdated."""
+    if not (_exists(f"{root}/{compiled}") and _exists(f"{root}/{source}")):
+        return None
+    code = Path(root, compiled).read_bytes()
+    if code[8:16] != _stamp(Path(root, source)):
+        return None
+    if not _exists(stored := _place_in_cache(root, source, compiled)):
+        BYTECODE.mkdir(parents=True, exist_ok=True)
+        with tempfile.NamedTemporaryFile(dir=BYTECODE, delete=False) as file:
+            file.write(code[:4] + _UNCHECKED + code[16:])
+            os.fchmod(file.fileno(), 0o644)
+        Path(file.name).replace(stored)
+    return stored
+
+
+def _place_in_cache(root, source: str, compiled: str) -> str:
+    return f"{BYTECODE}/{hashlib.sha256(compiled.encode() + Path(root, source).read_bytes()).hexdigest()}"
+
+
+def _exists(path: str) -> bool:
+    return os.access(path, os.F_OK)
 
 
 def _stamp(source: Path) -> bytes:

@@ -10,6 +10,7 @@ from tests.install.environments import (
     ROOT,
     WARM_UP,
     bring_bytecode,
+    keep_bytecode,
     make_environment,
     once,
     run,
@@ -30,6 +31,7 @@ def git_url():
     repository = scratch() / "kibubu.git"
     git = ("git", f"--git-dir={repository}", f"--work-tree={ROOT}", "-c", "commit.gpgsign=false")
     run("git", "init", "--bare", repository)
+    run(*git, "config", "core.compression", "0")
     run(*git, "add", "--all", cwd=ROOT)
     run(*git, "-c", "user.name=test", "-c", "user.email=test@example.org", "commit", "--message=all", cwd=ROOT)
     return f"git+{repository.as_uri()}"
@@ -102,6 +104,7 @@ def test_up_a_payment_down(tmp_path, source):
     assert "stopped n1" in down
     assert ".venv" not in up
     assert files_in(environment) == installed
+    keep_bytecode(environment)
 
     home = person.home / ".local" / "share" / "kibubu"
     home.rename(site_packages(environment) / ".kibubu")  # where release 0.1.0 had it

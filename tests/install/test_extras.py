@@ -9,7 +9,17 @@ import pytest
 from cluster.operations import lifecycle
 from kibubu_shared.admin.layout import Launch, Layout, free_port_base
 from kibubu_shared.process.extras import OF_SERVICE
-from tests.install.environments import ROOT, kernels, make_environment, once, run, site_packages, uv, wheel
+from tests.install.environments import (
+    ROOT,
+    keep_bytecode,
+    kernels,
+    make_environment,
+    once,
+    run,
+    site_packages,
+    uv,
+    wheel,
+)
 from tests.install.person import Person
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
@@ -62,6 +72,7 @@ def import_all(person, packages):
 @pytest.mark.parametrize("extra", CODE)
 def test_an_extra_has_all_that_its_code_imports(tmp_path, extra):
     import_all(Person(with_extra(extra), tmp_path), CODE[extra])
+    keep_bytecode(with_extra(extra))
 
 
 @pytest.mark.unhurried
@@ -109,10 +120,14 @@ def test_the_processes_work_with_their_extra_alone_and_the_command_with_none(lea
 @pytest.fixture
 def stranger(tmp_path):
     """With the program of docs/operate/install.md. The oldest libraries have no wheels for the newest Pythons."""
+
+    def install(folder):
+        uv("venv", "--python", sys.executable, folder)
+        lowest = ("--resolution", "lowest", "--only-binary", ":all:")
+        uv("pip", "install", "--python", folder, *lowest, f"{wheel('kibubu-client')}[types]")
+
     environment = tmp_path / "environment"
-    uv("venv", "--python", sys.executable, environment)
-    lowest = ("--resolution", "lowest", "--only-binary", ":all:")
-    uv("pip", "install", "--python", environment, *lowest, f"{wheel('kibubu-client')}[types]")
+    environment.symlink_to(once("oldest-client", install))
     manual = (ROOT / "docs" / "operate" / "install.md").read_text(encoding="utf-8")
     (tmp_path / "pay.py").write_text(re.search(r"```python\n(.*?)```", manual, re.DOTALL)[1], encoding="utf-8")
     return Person(environment, tmp_path)
