@@ -34,9 +34,11 @@ _NSPAWN = (
 _NEEDED = ("systemd-nspawn", "nsenter", "ip", "ssh-keygen", "prometheus", "promtool", "redis-server", "pg_ctlcluster")
 _PATH = "/usr/local/bin:/usr/sbin:/usr/bin"
 # The holder is process 1 of a namespace around the machine, so the kernel kills the machine when the holder ends.
+# The real kernel keeps what a killed machine has written, synced or not, so a `volatile` disk omits the syncs.
 _HOLD = """
 mount -t tmpfs tmpfs /run
-mount -t overlay -o lowerdir=base,upperdir=disk,workdir=work overlay root
+rm -rf work/work
+mount -t overlay -o volatile,lowerdir=base,upperdir=disk,workdir=work overlay root
 ("$@" || kill $$) < /dev/null &
 trap exit TERM
 cat <&3 3<&- &
@@ -198,6 +200,7 @@ class Machine:
             "etc/hosts": "\n".join(hosts) + "\n",
             "etc/machine-id": "",
             "etc/resolv.conf": "",
+            "etc/ssh/ssh_config.d/quick.conf": "KexAlgorithms curve25519-sha256\n",  # The default is much slower.
             **{f"etc/systemd/system/{name}": "" for name in _MASKED},  # An empty unit is masked.
             "etc/systemd/system/kibubu-.timer.d/never.conf": _TIMER_NEVER_DUE,
             "usr/local/bin/python3": '#!/bin/sh\nexec /usr/bin/python3 -S /media/test/installer.py python3 "$@"\n',

@@ -9,6 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
+import msgspec
+
 from tests.hosts.inside.customers import OPENING_MINOR, PHONES, currency_in
 from tests.hosts.inside.providers import SMS_PORT
 from tests.hosts.machines import HOSTS, SERVICES, WORKSTATION, Machine
@@ -17,6 +19,7 @@ from tests.hosts.manual import Page
 WAIT_S_MAX = 180
 _CUSTOMERS = "~/.local/opt/kibubu/bin/python /media/test/customers.py"
 _BY_THE_FRAUD_CHECK = ("payment_challenged", "held_for_review")
+_LINES = msgspec.json.Decoder()
 _LAST_LINES = 'for unit in /etc/systemd/system/kibubu-*.service; do journalctl -q -n 25 -u "${unit##*/}"; done'
 
 
@@ -30,7 +33,7 @@ def until(condition, what: str):
 
 def _lines(path: Path) -> list[dict]:
     """The whole ones: somebody may be writing."""
-    return [json.loads(line) for line in path.read_text().split("\n")[:-1]] if path.exists() else []
+    return _LINES.decode_lines(path.read_bytes().rpartition(b"\n")[0]) if path.exists() else []
 
 
 class Site:
@@ -52,6 +55,10 @@ class Site:
         with ThreadPoolExecutor() as pool:
             list(pool.map(Machine.power_on, (self.workstation, *self.hosts)))
         self.services.run("/usr/bin/python3 /media/test/providers.py &> /dev/null &")
+
+    def stop_services(self) -> None:
+        """Stop the cluster, which uses the processors even when it is idle."""
+        self.on_each_host("systemctl stop kibubu.target")
 
     def bring_wheel(self, source: str, page: Page) -> None:
         """Put the wheel of the `checkout` or the `release` on the workstation, under the name that the page uses."""

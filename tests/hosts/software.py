@@ -2,6 +2,7 @@
 
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 from cluster.packages import TEST_CACHE
@@ -11,6 +12,21 @@ from tests.install import environments as built
 RELEASE = "575af78"
 RELEASE_GUIDE = "release-install.md"  # The release's own installation guide, beside its wheel.
 _EXTRAS = ("", "[node,edge,fraud]")  # What the guides install on the workstation and on the hosts.
+# pip compiles all modules, and no service may write bytecode. This compiles Kibubu and the libraries that it imports.
+_COMPILE = r"""
+import contextlib, importlib.util, pathlib, py_compile, re, sys
+own = [pathlib.Path(one) for one in sys.argv[1:]]
+sources = [path for folder in own for path in folder.rglob("*.py")]
+for path in sources:
+    if not pathlib.Path(importlib.util.cache_from_source(path)).exists():
+        py_compile.compile(path, doraise=True)
+text = "".join(path.read_text() for path in sources)
+for line, package in sorted(set(re.findall(r"^ *((?:from|import) (\w+)[\w., ]*)", text, re.MULTILINE))):
+    if package not in [folder.name for folder in own]:
+        with contextlib.suppress(ImportError, SyntaxError):
+            exec(f"import {line.split()[1]}", {})
+            exec(line, {})
+"""
 
 
 def has_release() -> bool:
@@ -19,7 +35,13 @@ def has_release() -> bool:
 
 
 def prepare_release(shelf: Path) -> None:
-    """Build the release from its commit. Its kernels take minutes to compile, so the tests' cache keeps them."""
+    """Put the release on the shelf. It never changes, so the tests' cache keeps its installation."""
+    files = (Path(__file__), Path(built.__file__), built.ROOT / "requirements.lock")
+    folder = built.kept("host-release", (sys.version, *map(Path.read_bytes, files)), _build_release)
+    built.link_or_copy(*folder.iterdir(), into=shelf)
+
+
+def _build_release(shelf: Path) -> None:
     source = shelf / "source"
     source.mkdir()
     built.run("git", "-C", built.ROOT, "archive", "--output", source / "release.tar", RELEASE)
@@ -44,7 +66,8 @@ def _install(shelf: Path, wheel: Path, kernels: Path) -> None:
     for extras in _EXTRAS:
         folder = built.make_environment(shelf / environment_name(wheel, extras), f"{wheel}{extras}")
         site, python = built.site_packages(folder), folder / "bin" / "python"
-        built.run(python, "-m", "compileall", "-q", *own_packages(site))  # As pip does; no service may write there.
+        built.run(python, "-c", _COMPILE, *own_packages(site))
         for place, script in built.WARM_UP.items() if extras else ():
             built.run(python, "-c", script, env={"KIBUBU_CACHE": str(kernels)})
             shutil.copytree(kernels, site / place / "__pycache__", dirs_exist_ok=True)
+        built.keep_bytecode(folder)

@@ -1,7 +1,5 @@
 """Every page of the operator's manual, followed word for word on hosts of the test's own."""
 
-import os
-import shutil
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
@@ -11,6 +9,7 @@ from tests.hosts import software, upgrading, years
 from tests.hosts.machines import machine_room, why_impossible
 from tests.hosts.manual import MANUAL, Page, blocks_in, page_names
 from tests.hosts.sites import Site
+from tests.install.environments import link_or_copy
 
 
 @contextmanager
@@ -41,9 +40,9 @@ def test_the_manual_is_followed(subtests):
     with ThreadPoolExecutor(1) as beside, new_site() as old, new_site() as site:
         steps = [] if no_release else [beside.submit(software.prepare_release, old.shelf)]
         software.prepare_this_version(site.shelf)
-        shutil.copytree(site.shelf, old.shelf, symlinks=True, copy_function=os.link, dirs_exist_ok=True)
+        link_or_copy(*site.shelf.iterdir(), into=old.shelf)
         history = (years.install,) if no_release else (upgrading.install_release, upgrading.upgrade)
-        steps.append(beside.submit(_follow, old, (*history, years.services)))
+        steps.append(beside.submit(_follow, old, (*history, years.services, Site.stop_services)))
         _follow(site, years.PAGES)
         for step in steps:
             step.result()

@@ -3,10 +3,11 @@
 import json
 import re
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 from tests.hosts.inside.providers import SMS_PORT, TRACES_PORT
-from tests.hosts.machines import ADDRESSES
+from tests.hosts.machines import ADDRESSES, Machine
 from tests.hosts.sites import Site, until
 from tests.install.environments import ROOT
 
@@ -158,9 +159,9 @@ def backups(site: Site) -> None:
 
 def _restore_on_new_hosts(site: Site) -> None:
     """Nothing is left but the store, and the keys in the safe."""
-    for host in site.hosts:
-        host.destroy()
-        host.power_on()
+    with ThreadPoolExecutor() as pool:
+        for step in (Machine.destroy, Machine.power_on):
+            list(pool.map(step, site.hosts))
     site.workstation.run("rm -rf /home/engineer/{kibubu,.local}", "root")
     site.workstation.run("tar -xzf ~/kibubu-keys-*.tar.gz")
     for section in ("Install the program", "Install the bundles"):
