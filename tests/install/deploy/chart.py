@@ -1,5 +1,6 @@
 """Renders the Helm chart. `python -m tests.install.deploy.chart` writes the manifests in deploy/kubernetes from it."""
 
+import functools
 import json
 import re
 import subprocess
@@ -41,7 +42,7 @@ def render(*settings: str, required=REQUIRED, options=("--api-versions=monitorin
     done = subprocess.run(command, env=environment, capture_output=True, text=True)
     if done.returncode:
         raise RefusedError(done.stderr)
-    return [one for one in yaml.safe_load_all(done.stdout) if one]
+    return [one for one in yaml.load_all(done.stdout, yaml.CSafeLoader) if one]
 
 
 def named(objects: list[dict], name: str, *kinds: str) -> dict:
@@ -87,6 +88,7 @@ def manual_block(containing: str) -> str:
     return block
 
 
+@functools.cache
 def kustomize_manifests() -> dict[Path, str]:
     """Return the generated files. Their images have no registry, because kustomization.yaml sets it."""
     objects = render(required=REQUIRED[:1], options=("--values", KUSTOMIZE / "values.yaml"))

@@ -19,10 +19,11 @@ from cluster.packages import NETAVARK
 from tests.install.debian_base import debian_base, why_no_debian_base
 from tests.install.deploy.chart import DEPLOY, program
 from tests.install.deploy.isolation import UNSHARE, skip_without_namespaces
-from tests.install.environments import once, run, uv_variables
+from tests.install.environments import kept, link_or_copy, once, run, uv_variables
 
 COMPOSE = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]
 USER_ID = 10001
+_DOCKERFILE = DEPLOY / "Dockerfile"
 _ALL_VARIABLE = "KIBUBU_ALL_IMAGES"
 # The only folders of an image that its user may write to. A read-only root file system takes them away.
 _WRITABLE = ("/backup", "/config", "/tmp", "/var/lib/kibubu", "/var/tmp")
@@ -85,18 +86,34 @@ def built_images() -> Images:
 
 def _build(folder: Path) -> None:
     _configure(folder)
-    environment = {"PATH": f"{folder}:/usr/sbin:/usr/bin:/sbin:/bin"}
-    run(*UNSHARE, "sh", "-ec", _STAND_IN, "stand-in", debian_base(), env=environment, cwd=folder)
+    files = (Path(__file__), _DOCKERFILE, *sorted((folder / "etc").iterdir()))
+    inputs = (debian_base(), run(folder / "buildah", "--version"), *map(Path.read_bytes, files))
+    link_or_copy(kept("image-layers", inputs, _build_first_layers) / "store", into=folder)
     for service in COMPOSE.values():
         if (build := service.get("build")) and _is_wanted(service["image"]):
             context = (DEPLOY / build["context"]).resolve()
-            [base] = set(re.findall(r"^FROM (python\S+)", (context / build["dockerfile"]).read_text(), re.MULTILINE))
-            run(
-                *UNSHARE, "buildah", "build", "--layers", "--pull=never", "--network=host", *_LIMITS,
-                f"--build-context={base}=container-image://localhost/stand-in", f"--tag={service['image']}",
-                *(f"--build-arg={name}={value}" for name, value in build["args"].items()),
-                f"--file={build['dockerfile']}", ".", env=environment, cwd=context,
-            )  # fmt: skip
+            arguments = (f"--build-arg={name}={value}" for name, value in build["args"].items())
+            _build_image(folder, context, context / build["dockerfile"], f"--tag={service['image']}", *arguments)
+
+
+def _build_first_layers(folder: Path) -> None:
+    """Build the base image and the steps that read no source, which buildah then finds in its cache of layers."""
+    _configure(folder)
+    _run(folder, "sh", "-ec", _STAND_IN, "stand-in", debian_base(), cwd=folder)
+    (folder / "Dockerfile").write_text(re.search(r"(?ms)^FROM python.*?^(?=ARG )", _DOCKERFILE.read_text())[0])
+    _build_image(folder, folder / "empty", folder / "Dockerfile")
+
+
+def _build_image(folder: Path, context: Path, dockerfile: Path, *options: str) -> None:
+    [base] = set(re.findall(r"^FROM (python\S+)", dockerfile.read_text(), re.MULTILINE))
+    _run(
+        folder, "buildah", "build", "--layers", "--pull=never", "--network=host", *_LIMITS, *options,
+        f"--build-context={base}=container-image://localhost/stand-in", f"--file={dockerfile}", ".", cwd=context,
+    )  # fmt: skip
+
+
+def _run(folder: Path, *command, cwd: Path) -> None:
+    run(*UNSHARE, *command, env={"PATH": f"{folder}:/usr/sbin:/usr/bin:/sbin:/bin"}, cwd=cwd)
 
 
 def _configure(folder: Path) -> None:

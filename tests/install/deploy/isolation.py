@@ -51,6 +51,15 @@ class Isolated:
         server.wait()
         psutil.wait_procs(processes, timeout=_WAIT_S_MAX)
 
+    def end_sleep(self, name: str) -> None:
+        """End a server's `sleep` command, as if its time had passed. Raise AssertionError if it does not sleep."""
+        for process in psutil.Process(self.servers[name].pid).children(recursive=True):
+            with suppress(psutil.NoSuchProcess):
+                if process.name() == "sleep":
+                    assert float(process.cmdline()[1]) < _WAIT_S_MAX
+                    return process.kill()
+        raise AssertionError(f"{name} does not sleep")
+
     def wait_for(self, check: Callable[[], object]) -> None:
         """Repeat a check until it raises no AssertionError. Fail at once, with its log, if a server has ended."""
         end_s = time.monotonic() + _WAIT_S_MAX

@@ -7,6 +7,7 @@ though it finds no leader.
 import functools
 import re
 import shutil
+from unittest.mock import patch
 
 import pytest
 import yaml
@@ -17,6 +18,7 @@ from cluster.host import generation
 from cluster.host.plan import read_plan
 from cluster.host.plan_state import read_record, write_record
 from cluster.host.services import SERVICES
+from cluster.profile import files as profile_files
 from tests.console.postgres import reachable_folder
 from tests.install.deploy.chart import (
     KUSTOMIZE,
@@ -79,8 +81,22 @@ def test_a_node_of_the_kustomize_manifests_installs_its_own_bundle(images, netwo
     assert 'node_id = "node-0"' in network.run("kubectl", "exec", pod, "--", "cat", "/etc/kibubu/node/config.toml")
 
 
+@pytest.fixture(scope="module")
+def profile_checked_once():
+    """All plans here have the same profile, and each check of its documents starts a slow process."""
+    check, errors = profile_files._document_errors, {}
+
+    def check_once(profile, say):
+        if (text := profile.path.read_text()) not in errors:
+            errors[text] = check(profile, say)
+        return errors[text]
+
+    with patch.object(profile_files, "_document_errors", check_once):
+        yield
+
+
 @pytest.fixture
-def pods(images, network, tmp_path):
+def pods(images, network, tmp_path, profile_checked_once):
     """Return pods with the bundles of the manual's whole plan, in which every outside server is on loopback."""
     if missing := [name for name in ("curl", "rclone", "redis-server", "restic") if not shutil.which(name)]:
         pytest.skip(f"{', '.join(missing)} must be installed")
@@ -151,6 +167,7 @@ def test_the_edge_is_ready_without_a_leader_and_its_pod_installs_a_changed_secre
     (tmp_path / "plan/gateway.secret").write_text("renewed" * 8)
     generation.make(read_plan(tmp_path / "plan/plan.toml"))
     pods.update_secrets(pod)
+    network.wait_for(lambda: network.end_sleep(f"{pod}.renew"))
     network.wait_for(lambda: network.run("grep", "-r", "renewed" * 8, f"pods/{pod}/volumes/config"))
 
 
