@@ -3,6 +3,7 @@ the Python client. `python -m tests.released.surface` prints it, and so makes th
 
 from __future__ import annotations
 
+import functools
 import importlib
 import inspect
 from collections.abc import Iterator
@@ -18,6 +19,7 @@ STUBS = Path(__file__).resolve().parents[2] / "proto" / "gen"
 BETWEEN_NODES = "kibubu.raft.v1"
 
 
+@functools.cache
 def surface() -> set[str]:
     return {*_commands(main, "kibubu"), *_protos(), *_client()}
 
