@@ -16,7 +16,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 DEBIAN_PACKAGES = {"prometheus": "prometheus"}  # Maps each program to its package.
-EDGE_TEST_PACKAGES = {"redis-server": "redis-server", "chromium": "chromium", "chromedriver": "chromium-driver"}
+EDGE_TEST_PACKAGES = {"redis-server": "redis-server"}
+HEADLESS_SHELL = "/usr/lib/chromium/chromium-headless-shell"  # The script in /usr/bin does not pass signals on.
+BROWSER_PACKAGES = {HEADLESS_SHELL: "chromium-headless-shell", "chromedriver": "chromium-driver"}
 NETAVARK = "/usr/lib/podman/netavark"
 TEST_PACKAGES = {  # Mostly for `kibubu chaos`, which skips the faults whose tools are missing.
     "curl": "curl",
@@ -41,6 +43,7 @@ TEST_PACKAGES = {  # Mostly for `kibubu chaos`, which skips the faults whose too
     "systemd-analyze": "systemd",
     "systemd-nspawn": "systemd-container",
     **EDGE_TEST_PACKAGES,
+    **BROWSER_PACKAGES,
 }
 CONDA_PACKAGES = {  # Debian lacks these programs, or has versions that are too old.
     "docker-compose": "docker-compose",

@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from selenium.webdriver import ActionChains, Chrome, ChromeOptions
-from selenium.webdriver.chrome.service import Service
+from selenium.webdriver import ActionChains, Chrome
 from selenium.webdriver.common.by import By
 from selenium.webdriver.support.ui import Select, WebDriverWait
 
 from cluster.commands.api_callbacks import line_to_paste
-from cluster.packages import EDGE_TEST_PACKAGES, ensure_packages
 from cluster.setup.demo import DEMO_PIN
 from kibubu_shared.admin.calls import Caller
 from kibubu_shared.admin.layout import Layout
+from tests.browser import chromium, click, evaluate
 from tests.cluster import first_steps
 from tests.cluster.phone import Customer, balance_minor
 from tests.ussd_edge.phone import KES
@@ -35,9 +33,6 @@ class Phone:
         self._browser = browser
         browser.get(url)
         self.wait(lambda: len(self._all("#keypad button")) == 12)
-        self._keypad = browser.execute_script(
-            "return Object.fromEntries([...document.querySelectorAll('[data-key]')].map(k => [k.dataset.key, k]))"
-        )
 
     def _one(self, selector: str) -> object:
         return self._browser.find_element(By.CSS_SELECTOR, selector)
@@ -46,25 +41,23 @@ class Phone:
         return self._browser.find_elements(By.CSS_SELECTOR, selector)
 
     def wait(self, what: Callable[[], object]) -> None:
-        WebDriverWait(self._browser, WAIT_S, poll_frequency=0.02).until(lambda _: what())
+        WebDriverWait(self._browser, WAIT_S, poll_frequency=0.05).until(lambda _: what())
 
     @property
     def text(self) -> str:
-        return str(self._browser.execute_script("return document.getElementById('screen').textContent"))
+        return str(evaluate(self._browser, "() => document.getElementById('screen').textContent"))
 
     @property
     def screens(self) -> int:
-        return int(self._one("#screens").text)  # type: ignore[attr-defined]
+        shown = "(one = document.getElementById('screens')) => one.checkVisibility() ? one.innerText : ''"
+        return int(evaluate(self._browser, shown))
 
     def click(self, selector: str) -> None:
-        self._one(selector).click()  # type: ignore[attr-defined]
+        click(self._browser, selector)
 
     def keys(self, text: str) -> None:
-        """Real clicks, in one request to the browser."""
-        clicks = ActionChains(self._browser, duration=0)
         for key in text:
-            clicks.click(self._keypad[key])
-        clicks.perform()
+            self.click(f'[data-key="{key}"]')
 
     def use(self, msisdn: str, gateway: str) -> None:
         field = self._one("#msisdn")
@@ -95,18 +88,8 @@ class Phone:
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Chrome]:
-    ensure_packages(EDGE_TEST_PACKAGES)
-    chromium, driver = shutil.which("chromium"), shutil.which("chromedriver")
-    if chromium is None or driver is None:
-        pytest.skip("Debian's chromium is not here and cannot be installed")
-    options = ChromeOptions()
-    options.binary_location = chromium
-    for argument in ("--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--window-size=960,900"):
-        options.add_argument(argument)
-    options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
-    browser = Chrome(options=options, service=Service(driver))
-    yield browser
-    browser.quit()
+    with chromium("--window-size=960,900", log_level="ALL") as made:
+        yield made
 
 
 @pytest.fixture

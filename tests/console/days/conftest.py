@@ -8,13 +8,11 @@ from contextlib import ExitStack
 import httpx
 import pytest
 from kibubu.payments.v1 import payments_pb2, payments_pb2_grpc
-from selenium.webdriver import Chrome, ChromeOptions
-from selenium.webdriver.chrome.service import Service
 
 from cluster.bench.unary import ready
 from cluster.operations import credentials, documents, lifecycle
 from cluster.operations.accounts import find_account
-from cluster.packages import EDGE_TEST_PACKAGES, ensure_packages
+from cluster.packages import ensure_packages
 from cluster.setup import demo
 from kibubu_client.country_clock import HOME
 from kibubu_shared.admin.calls import operator_caller
@@ -24,11 +22,12 @@ from kibubu_shared.admin.nodes import processes
 from kibubu_shared.admin.nodes.health import answers_http
 from kibubu_shared.admin.nodes.services import start_service
 from kibubu_shared.admin.vocabulary import AccountKind
+from tests.browser import chromium
 from tests.cluster.command import kibubu
 from tests.cluster.phone import avoid_midnight, wait_for
 from tests.console.client import Client
 from tests.console.conftest import database_table
-from tests.console.days.desk import AXE, Desk
+from tests.console.days.desk import AXE, Desk, provide_axe
 
 _numbers = itertools.count(1)
 
@@ -122,23 +121,12 @@ def _within_one_day(town):
 
 @pytest.fixture(scope="package")
 def browser():
-    ensure_packages(EDGE_TEST_PACKAGES | {"npm": "npm"})
-    if not (shutil.which("chromium") and shutil.which("chromedriver") and shutil.which("npm")):
-        pytest.skip("Debian's chromium and npm are not here and cannot be installed")
+    ensure_packages({"npm": "npm"})
+    if not shutil.which("npm"):
+        pytest.skip("Debian's npm is not here and cannot be installed")
     assert ready(AXE.parents[2]) == ""
-    options = ChromeOptions()
-    options.binary_location = shutil.which("chromium")
-    for argument in (
-        "--headless=new",
-        "--no-sandbox",
-        "--disable-dev-shm-usage",
-        "--disable-gpu",
-        "--disable-background-networking",
-        "--hide-scrollbars",
-    ):
-        options.add_argument(argument)
-    options.set_capability("goog:loggingPrefs", {"browser": "SEVERE"})
-    with Chrome(options=options, service=Service(shutil.which("chromedriver"))) as made:
+    with chromium("--hide-scrollbars", log_level="SEVERE") as made:
+        provide_axe(made)
         yield made
 
 

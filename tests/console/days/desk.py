@@ -14,15 +14,29 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.support.ui import Select, WebDriverWait
 
 from cluster.operations import credentials
+from tests.browser import click, evaluate
 
 NARROW, WIDE = 360, 1280
 WAIT_S = 60
 AXE = Path(__file__).parents[1] / "node_modules" / "axe-core" / "axe.min.js"
-_CHECK = """
-const done = arguments[0];
-axe.run({resultTypes: ["violations"], rules: {"target-size": {enabled: true}}}).then((found) => done(
-  found.violations.map((one) => `${one.id}: ${one.nodes.map((node) => node.html.slice(0, 150)).slice(0, 3)}`)));
-"""
+_CHECK = """async () => {
+  if (!window.axe) loadAxe();
+  const found = await axe.run({resultTypes: ["violations"], rules: {"target-size": {enabled: true}}});
+  return found.violations.map((one) => `${one.id}: ${one.nodes.map((node) => node.html.slice(0, 150)).slice(0, 3)}`);
+}"""
+_FILL_TEXTS = """(form, texts) => {
+  document.querySelector(form).closest("details")?.setAttribute("open", "");
+  const field = (name) => document.querySelector(`${form} [name="${name}"]`);
+  const filled = Object.keys(texts).filter((name) => field(name).tagName != "SELECT");
+  for (const name of filled) field(name).value = texts[name];
+  return filled;
+}"""
+
+
+def provide_axe(browser):
+    """Give every page a function that loads axe-core, so that the browser receives and compiles it only once."""
+    source = f"function loadAxe() {{{AXE.read_text(encoding='utf-8')}\n}}"
+    browser.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": source})
 
 
 class Desk:
@@ -57,39 +71,38 @@ class Desk:
 
     def text(self, selector="main"):
         """In one line. Empty where there is no such thing, as between two pages."""
-        found = self.browser.execute_script("return document.querySelector(arguments[0])?.innerText ?? ''", selector)
+        found = evaluate(self.browser, "(selector) => document.querySelector(selector)?.innerText ?? ''", selector)
         return " ".join(found.split())
 
     def fill(self, form, **fields):
-        self.browser.execute_script("arguments[0].closest('details')?.setAttribute('open', '')", self.one(form))
+        texts = {name: str(one) for name, one in fields.items() if one is not True and not isinstance(one, Path)}
+        filled = evaluate(self.browser, _FILL_TEXTS, form, texts)
         for name, value in fields.items():
-            field = self.one(f'{form} [name="{name}"]')
-            if field.tag_name == "select":
-                Select(field).select_by_value(str(value))
-            elif value is True:
-                field.click()
+            field = f'{form} [name="{name}"]'
+            if value is True:
+                click(self.browser, field)
             elif isinstance(value, Path):
-                field.send_keys(str(value))
-            else:
-                self.browser.execute_script("arguments[0].value = arguments[1]", field, str(value))
+                self.one(field).send_keys(str(value))
+            elif name not in filled:
+                Select(self.one(field)).select_by_value(str(value))
 
     def send(self, form, button="button:not([hidden])", **fields):
         self.fill(form, **fields)
         self.press(f"{form} {button}")
 
     def press(self, selector):
-        self.until_next_page(self.one(selector).click)
+        self.until_next_page(lambda: click(self.browser, selector))
 
     def follow(self, words):
-        self.until_next_page(self.browser.find_element(By.PARTIAL_LINK_TEXT, words).click)
+        self.until_next_page(lambda: click(self.browser, "a", words))
 
     def until_next_page(self, act):
-        self.browser.execute_script("window.isOld = true")
+        evaluate(self.browser, "() => window.isOld = true")
         act()
-        self.until(lambda: self.browser.execute_script("return !window.isOld && document.readyState == 'complete'"))
+        self.until(lambda: evaluate(self.browser, "() => !window.isOld && document.readyState == 'complete'"), 0.02)
 
-    def until(self, happened):
-        waiting = WebDriverWait(self.browser, WAIT_S, poll_frequency=0.05, ignored_exceptions=[WebDriverException])
+    def until(self, happened, every_s=0.1):
+        waiting = WebDriverWait(self.browser, WAIT_S, poll_frequency=every_s, ignored_exceptions=[WebDriverException])
         try:
             waiting.until(lambda _: happened())
         except WebDriverException as error:
@@ -103,7 +116,7 @@ class Desk:
                 self.browser.refresh()
             return words in self.text(selector)
 
-        self.until(is_there)
+        self.until(is_there, 0.3 if reloads else 0.1)
 
     def search(self, words):
         self.send("form.find", q=words)
@@ -111,11 +124,10 @@ class Desk:
     def see(self, name):
         """Returns the page's text."""
         folder = os.environ.get("KIBUBU_PICTURES")
-        self.browser.execute_script(AXE.read_text(encoding="utf-8"))
         for width in (WIDE, NARROW) if folder else (NARROW,):
             self.resize(width)
-            assert self.browser.execute_async_script(_CHECK) == [], name
-            assert self.browser.execute_script("return document.documentElement.scrollWidth") <= width, name
+            assert evaluate(self.browser, _CHECK) == [], name
+            assert evaluate(self.browser, "() => document.documentElement.scrollWidth") <= width, name
             if folder:
                 self.resize(width, self.browser.execute_script("return document.documentElement.scrollHeight"))
                 picture = self.browser.execute_cdp_cmd("Page.captureScreenshot", {})["data"]
