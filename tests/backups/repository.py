@@ -7,6 +7,7 @@ under "References".
 import hashlib
 import json
 import os
+import subprocess
 import time
 from base64 import b64encode
 
@@ -19,13 +20,10 @@ _POLYNOMIAL = "3da3358b4dc173"  # irreducible and of degree 53, as the chunker r
 
 def use_new_repository(folder, monkeypatch, *, locked_at_s=None):
     """`locked_at_s` is the time of an exclusive lock, such as a prune leaves when it is killed on another host."""
-    master, salt = os.urandom(64), os.urandom(64)
-    parts = {"encrypt": master[:32], "mac": {"k": master[32:48], "r": master[48:]}}
-    derived = hashlib.scrypt(PASSWORD.encode(), salt=salt, n=2, r=1, p=1)
-    key = _json({"kdf": "scrypt", "N": 2, "r": 1, "p": 1, "salt": salt, "data": _encrypted(derived, parts)})
+    master = os.urandom(64)
     for name in ("data", "index", "keys", "locks", "snapshots"):
         (folder / name).mkdir(parents=True)
-    (folder / "keys" / hashlib.sha256(key).hexdigest()).write_bytes(key)
+    _write_key(folder, {"encrypt": master[:32], "mac": {"k": master[32:48], "r": master[48:]}})
     config = {"version": 2, "id": os.urandom(32).hex(), "chunker_polynomial": _POLYNOMIAL}
     (folder / "config").write_bytes(_encrypted(master, config))
     if locked_at_s is not None:
@@ -35,6 +33,20 @@ def use_new_repository(folder, monkeypatch, *, locked_at_s=None):
     monkeypatch.setenv("RESTIC_REPOSITORY", str(folder))
     monkeypatch.setenv("RESTIC_PASSWORD", PASSWORD)
     return folder
+
+
+def cheapen_key(folder):
+    """Replace the key file that `restic init` has written. The password and the master key stay."""
+    command = ["restic", "--no-cache", "--no-lock", "--quiet", "--repo", folder, "cat", "masterkey"]
+    (costly,) = (folder / "keys").iterdir()
+    _write_key(folder, json.loads(subprocess.check_output(command)))
+    costly.unlink()
+
+
+def _write_key(folder, master):
+    derived = hashlib.scrypt(PASSWORD.encode(), salt=(salt := os.urandom(64)), n=2, r=1, p=1)
+    key = _json({"kdf": "scrypt", "N": 2, "r": 1, "p": 1, "salt": salt, "data": _encrypted(derived, master)})
+    (folder / "keys" / hashlib.sha256(key).hexdigest()).write_bytes(key)
 
 
 def files_in(folder):

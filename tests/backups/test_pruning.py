@@ -19,6 +19,7 @@ from kibubu_shared.process.restic import UNREADABLE, BackupError, Restic, Snapsh
 from node.backups.__main__ import run_pruning, run_timed_backup
 from node.backups.catalog import Copy, Restore, Retention, Upload, damage_tag_of, tag_of
 from node.backups.maintenance import ARRIVALS, Protection, check_store, prune, record_arrivals, repair_store
+from tests.backups.repository import PASSWORD, cheapen_key
 from tests.backups.sites import FolderStore, empty_site, go_on, running, site_with_people
 from tests.ussd_edge.redis_servers import HOST, held_port
 
@@ -158,8 +159,8 @@ def append_only_server(folder):
 @pytest.mark.skipif(not (shutil.which("restic") and shutil.which("rclone")), reason="restic or rclone is not installed")
 def test_with_a_real_append_only_server(tmp_path, monkeypatch, clock):
     folder, work, settings = tmp_path / "store", tmp_path / "pruning", tmp_path / "prune.env"
-    settings.write_text(f"RESTIC_REPOSITORY={folder}\nRESTIC_PASSWORD=secret\nKIBUBU_CLUSTER_ID=test\n")
-    monkeypatch.setenv("RESTIC_PASSWORD", "secret")
+    settings.write_text(f"RESTIC_REPOSITORY={folder}\nRESTIC_PASSWORD='{PASSWORD}'\nKIBUBU_CLUSTER_ID=test\n")
+    monkeypatch.setenv("RESTIC_PASSWORD", PASSWORD)
     host = replace(site_with_people(tmp_path / "host", Restic()), is_append_only=True)
 
     def command(name: str) -> str:
@@ -170,6 +171,7 @@ def test_with_a_real_append_only_server(tmp_path, monkeypatch, clock):
     with append_only_server(folder) as url:
         monkeypatch.setenv("RESTIC_REPOSITORY", url)
         host.store.create()
+        cheapen_key(folder)
         host.store.note(tag_of(Upload("test", "n1")))  # An abandoned upload, which a host would otherwise remove.
         go_on(host, hour=1)
         with running(host):
