@@ -29,6 +29,7 @@ from tests.console.client import Client
 from tests.console.conftest import database_table
 from tests.console.days.desk import AXE, Desk, provide_axe
 
+WORKER_AT_ONCE = "\n[compliance]\nstart_delay_s = 0\n"
 _numbers = itertools.count(1)
 
 
@@ -89,9 +90,14 @@ def restart_console(layout):
     """Restart the console so that it starts its worker at once."""
     processes.stop(layout.pid_file(REVIEW))
     if "[compliance]" not in (settings := layout.config_file(REVIEW).read_text(encoding="utf-8")):
-        layout.config_file(REVIEW).write_text(f"{settings}\n[compliance]\nstart_delay_s = 0\n", encoding="utf-8")
+        layout.config_file(REVIEW).write_text(settings + WORKER_AT_ONCE, encoding="utf-8")
     start_service(layout, REVIEW)
     wait_for(lambda: answers_http(f"http://{layout.review_address}/healthz"), 120)
+
+
+def ensure_worker(layout):
+    if WORKER_AT_ONCE not in layout.config_file(REVIEW).read_text(encoding="utf-8"):
+        restart_console(layout)
 
 
 @pytest.fixture(scope="package", params=["sqlite", "postgresql"])

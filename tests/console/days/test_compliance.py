@@ -7,7 +7,7 @@ import pytest
 from console.compliance.goaml.document import SAMPLE_PROFILE
 from tests.cluster.phone import wait_for
 from tests.console.compliance.officer import DRAFT, SCHEMA_FILE
-from tests.console.days.conftest import restart_console
+from tests.console.days.conftest import ensure_worker
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(600)]
 
@@ -16,7 +16,7 @@ OWNER = {"birthdate": "1984-06-09", "id_kind": "national_id", "id_number": "2811
 
 
 def test_an_officer_takes_an_alert_to_a_filed_report(desk, town, at_desk, tmp_path):
-    restart_console(town.layout)
+    ensure_worker(town.layout)
     subject = town.customer("Mumbua Kilonzo")
     paid = [town.pay(town.customer(name, 150_000_00), subject, minor) for name, minor in SENDERS.items()]
     onward = [town.pay(subject, town.customer("Otieno Ouma"), 90_000_00)]

@@ -17,7 +17,7 @@ from kibubu_client.currencies import CURRENCIES
 from kibubu_shared.admin.layout import REVIEW
 from kibubu_shared.admin.nodes import processes
 from tests.cluster.phone import wait_for
-from tests.console.days.conftest import restart_console
+from tests.console.days.conftest import ensure_worker, restart_console
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(600)]
 _WRITING = "SELECT count(*) FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY(pg_blocking_pids(pid))"
@@ -71,7 +71,7 @@ def test_killing_the_worker_or_its_console_loses_no_payment_and_counts_none_twic
     def wait_until_checked(time_ns):
         wait_for(lambda: checked_until_ns(layout) > time_ns + 10**6, 180)
 
-    restart_console(layout)
+    ensure_worker(layout)
     first = worker_of(layout)
     wait_until_checked(pay(3))
     with records.transaction("compliance worker") as db:  # the worker cannot commit the next payments

@@ -4,7 +4,6 @@ The test holds the audit log's lock, so the request stops just before it records
 killed, and the browser sends the same form to the other console.
 """
 
-import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -22,8 +21,9 @@ from kibubu_shared.admin.ids import new_id
 from kibubu_shared.admin.layout import PROJECT_ROOT, REVIEW, free_port_base
 from kibubu_shared.admin.nodes import processes
 from kibubu_shared.admin.nodes.health import answers_http
-from kibubu_shared.admin.nodes.services import start_service
+from kibubu_shared.admin.nodes.services import process_environment, start_service
 from tests.cluster.phone import wait_for
+from tests.console.days.conftest import WORKER_AT_ONCE
 from tests.console.days.test_finance import camt
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(400)]
@@ -37,12 +37,16 @@ class Pair:
         self.layout, port = layout, free_port_base()
         self.records = Records(load_config(layout.config_file(REVIEW)).place)
         self.addresses = {"first": layout.review_address, "second": f"127.0.0.1:{port}"}
-        settings = layout.config_file(REVIEW).read_text(encoding="utf-8")
+        settings = layout.config_file(REVIEW).read_text(encoding="utf-8").replace(WORKER_AT_ONCE, "")
         settings = settings.replace(layout.review_address, self.addresses["second"])
         (file := folder / "second.toml").write_text(
             settings.replace(layout.metrics_address(REVIEW), f"127.0.0.1:{port + 1}"), encoding="utf-8"
         )
-        self._second = subprocess.Popen([sys.executable, "-m", "console", "--config", file], cwd=PROJECT_ROOT)
+        self._pid_files = {"first": layout.pid_file(REVIEW), "second": folder / "second.pid"}
+        processes.start(
+            "second", [sys.executable, "-m", "console", "--config", str(file)], pid_file=self._pid_files["second"],
+            log_file=folder / "second.log", cwd=PROJECT_ROOT, environment=process_environment(),
+        )  # fmt: skip
 
     def wait_until_up(self, name):
         wait_for(lambda: answers_http(f"http://{self.addresses[name]}/healthz"), 120)
@@ -57,10 +61,7 @@ class Pair:
         with ThreadPoolExecutor(1) as pool, self.records.transaction("audit log") as db:
             sent = pool.submit(request)
             wait_for(lambda: sent.done() or db.exec_driver_sql(_WAITING).scalar_one(), 50)
-            if name == "first":
-                processes.kill(self.layout.pid_file(REVIEW))
-            else:
-                self._second.kill()
+            processes.kill(self._pid_files[name])
             assert isinstance(sent.exception(), httpx.TransportError)
         self.direct(client, "second" if name == "first" else "first")
 
@@ -69,8 +70,7 @@ class Pair:
             return db.exec_driver_sql(f"SELECT count(*) FROM {rows}").scalar_one()
 
     def close(self):
-        self._second.kill()
-        self._second.wait()
+        processes.kill(self._pid_files["second"])
         self.records.close()
         if processes.find_process(self.layout.pid_file(REVIEW)) is None:
             start_service(self.layout, REVIEW)
