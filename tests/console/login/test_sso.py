@@ -36,7 +36,7 @@ def serve_with(serve, tmp_path, monkeypatch):
 
 
 @pytest.fixture
-def served(serve_with, provider):
+def served(serve_with, provider, migrated_sqlite):
     return serve_with(provider.url)
 
 
