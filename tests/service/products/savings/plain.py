@@ -1,24 +1,23 @@
-"""One saver's money, calculated from the manual's rules with fractions. It shares no code with the product."""
+"""One saver's money, calculated from the manual's rules without rounding. It shares no code with the product."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from fractions import Fraction
-from math import floor
+
+PARTS = 10_000 * 365  # of a cent, so that a day's interest at a yearly rate in basis points is a whole number of them
 
 
 @dataclass
 class Pot:
     balance: int = 0
-    owed: Fraction = field(default_factory=Fraction)
-    owed_if_early: Fraction = field(default_factory=Fraction)
+    owed: int = 0  # in PARTS
+    owed_if_early: int = 0
     gross: int = 0
     tax: int = 0
 
     def pay(self, tax_bps: int) -> None:
-        paid = floor(self.owed)
-        self.owed -= paid
+        paid, self.owed = divmod(self.owed, PARTS)
         self.owed_if_early = self.owed
         self.gross += paid
         tax = self.gross * tax_bps // 10_000 - self.tax
@@ -26,10 +25,9 @@ class Pot:
         self.balance += paid - tax
 
 
-def daily(balance: int, bands: Sequence[tuple[int, int]]) -> Fraction:
+def daily(balance: int, bands: Sequence[tuple[int, int]]) -> int:
     tops = [low for low, _ in bands[1:]] + [balance]
-    yearly = sum(max(min(balance, top) - low, 0) * rate for (low, rate), top in zip(bands, tops, strict=True))
-    return Fraction(yearly, 10_000 * 365)
+    return sum(max(min(balance, top) - low, 0) * rate for (low, rate), top in zip(bands, tops, strict=True))
 
 
 @dataclass
@@ -49,7 +47,7 @@ class Saver:
             locked.owed += daily(locked.balance, [(0, self.lock_rate)])
             locked.owed_if_early += daily(locked.balance, bands)
         if self.declines:
-            saved.owed = locked.owed = locked.owed_if_early = Fraction()
+            saved.owed = locked.owed = locked.owed_if_early = 0
         if posts or not saved.balance:
             saved.pay(tax_bps)
         if locked.balance and self.last_day <= day:

@@ -6,6 +6,12 @@ from node.products.savings import jobs
 from tests.service.products.savings.year import Year
 
 
+@pytest.fixture(autouse=True)
+def _no_rest(monkeypatch):
+    """No payment runs beside the daily run here, so its rests between pages would only be waiting."""
+    monkeypatch.setattr(jobs, "REST_MAX_S", 0)
+
+
 @pytest.mark.parametrize("posting", ["daily", "monthly"])
 async def test_two_months_match_the_plain_calculation(town, monkeypatch, posting):
     monkeypatch.setattr(jobs, "PAGE_ACCOUNTS", 16)
