@@ -29,7 +29,7 @@ BY_RANDOM_SCHEDULES = {
     "sync_after_send": ("replication", 3),
     "commit_when_appended": ("anything", 2),
     "read_without_quorum": ("reads", 2),
-    "read_without_noop": ("reads", 110),
+    "read_without_noop": ("reads", 43),
     "compaction_beyond_durable": ("replication", 1),
     "apply_twice_after_restart": ("anything", 1),
     "truncate_always": ("replication", 4),

@@ -20,10 +20,7 @@ WAITING_SEEDS = (32, 31)  # Unusual money also waits.
 RARE_SEEDS = (85,)  # A partner takes a credit back from a frozen wallet.
 # The planted faults that each seed is known to find quickly. If it stops finding one, the other seeds are searched.
 FINDS = {
-    2: {
-        "refusal_releases_hold", "largest_balance_ignored", "new_terms_reprice_debt", "contradiction_ignored",
-        "missed_days_skipped", "any_secret_redeems",
-    },
+    2: {"largest_balance_ignored", "contradiction_ignored", "missed_days_skipped", "any_secret_redeems"},
     3: {"interest_remainder_dropped", "tax_remainder_dropped"},
     4: {
         "fees_and_duty_swapped", "account_seen_inside_apply", "reversal_forgets_savings", "court_hold_is_doubled",
@@ -31,7 +28,11 @@ FINDS = {
         "unapproved_batch_pays", "refused_airtime_is_charged", "operator_lifts_legal_freeze", "paid_code_is_free_again",
         "bank_reference_in_other_case", "returns_exceed_payment", "maker_approves_own_batch", "id_opens_two_wallets",
     },
-    6: {"wrong_pin_pays_on_fast_path"},
+    5: {"new_terms_reprice_debt"},
+    6: {
+        "wrong_pin_pays_on_fast_path", "held_payment_is_posted", "time_out_refunds_sent_payment",
+        "bill_misses_other_case", "open_wallet_is_erasable", "commission_to_customer",
+    },
     7: {"rejected_report_keeps_holds"},
     14: {"quote_covers_other_amount"},
     22: {"allowance_is_for_each_payment", "levy_booked_as_duty"},
