@@ -34,6 +34,9 @@ class Timeline:
         if timer is not None:
             timer[2] = None
 
+    def clear(self) -> None:
+        self._heap.clear()
+
     def run(self, seconds: float, until: Callable[[], bool] = lambda: False, look_every_s: float = 0.05) -> bool:
         """Until the time is up, or `until` holds (looked at now and then); True = it holds."""
         end = self.now + seconds

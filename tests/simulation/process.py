@@ -123,7 +123,7 @@ class Process:
         config = world.settings.consensus(self.node_id, CLUSTER_ID, world.node_ids)
         snapshots = SimSnapshots(self)
         self.watched = WatchedStore(self, self.store, snapshots.tidy)
-        core_class: type[SafeRaft] = with_points(world.core_class, self.reach)
+        core_class: type[SafeRaft] = with_points(world.core_class)
         transport, randomness = SimTransport(self), random.Random(self.rng.random())
         self.engine = RaftEngine(
             config, self.journal, transport, self.clock, self.watched,

@@ -93,6 +93,16 @@ def _logged_errors(tell: Callable[[str], None]) -> Iterator[None]:
 
 
 def run_plan(plan: Plan, canary: str = "", *, keep_trace: bool = False, disk_folder: Path | None = None) -> Result:
+    """A whole world becomes garbage at once, so the collector waits for its end."""
+    gc.disable()
+    try:
+        return _run_plan(plan, canary, keep_trace, disk_folder)
+    finally:
+        gc.collect(0)
+        gc.enable()
+
+
+def _run_plan(plan: Plan, canary: str, keep_trace: bool, disk_folder: Path | None) -> Result:
     with switched_on(canary) as core_class:
         world = World(plan, core_class=core_class, keep_trace=keep_trace, disk_folder=disk_folder)
         try:
@@ -122,13 +132,7 @@ def run_plan(plan: Plan, canary: str = "", *, keep_trace: bool = False, disk_fol
 
 
 def run_seed(seed: int, canary: str = "", profile: str = "") -> Result:
-    """A whole world becomes garbage at once, so the collector waits for its end."""
-    gc.disable()
-    try:
-        return run_plan(make_plan(seed, profile), canary)
-    finally:
-        gc.collect(0)
-        gc.enable()
+    return run_plan(make_plan(seed, profile), canary)
 
 
 def _run_seeds(seeds: list[int], canary: str, profile: str) -> list[Result]:

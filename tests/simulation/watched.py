@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -41,7 +42,7 @@ class SimJournal(RaftLog):
     """The production journal; it only says what each sync makes durable."""
 
     def __init__(self, process: Process, path: Path, memory_bytes_max: int, host: Host) -> None:
-        self._process = process
+        self.process = process
         super().__init__(
             path, cluster_id="sim", node_id=process.node_id, memory_bytes_max=memory_bytes_max, host=host,
             joins=process.machine.was_wiped, segment_bytes=SEGMENT_BYTES,
@@ -63,7 +64,7 @@ class SimJournal(RaftLog):
                 kinds.append("journal.compact")
             if self._member_dirty:
                 kinds.append("journal.member")
-            self._process.sync_kinds = kinds
+            self.process.sync_kinds = kinds
         is_written = self.dirty
         super().sync()
         self._synced = (self.term, self.voted_for, self.base_index)
@@ -206,17 +207,18 @@ class SimBackground:
             process.machine.crash("ledger.checkpoint")
 
 
-def with_points(core_class: type[SafeRaft], reach: Callable[[str], None]) -> type[SafeRaft]:
+@cache  # Python optimises code for the classes that it meets, so all processes use the same.
+def with_points(core_class: type[SafeRaft]) -> type[SafeRaft]:
     base: Any = core_class.parts.leader
 
     class WatchedLeader(base):  # type: ignore[misc]
         def take_office(self) -> None:
-            reach("lead.begins")
+            self._log.process.reach("lead.begins")
             super().take_office()
-            reach("lead.began")
+            self._log.process.reach("lead.began")
 
         def leave_office(self) -> None:
             super().leave_office()
-            reach("lead.lost")
+            self._log.process.reach("lead.lost")
 
     return type("Watched", (core_class,), {"parts": core_class.parts._replace(leader=WatchedLeader)})

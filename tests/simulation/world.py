@@ -109,6 +109,7 @@ class World:
             if machine.process is not None:
                 machine.process.loop.kill()
             machine.disk.close()
+        self.timeline.clear()  # pysyncobj stays bound to the last node's clock, whose timers would keep the world alive
 
     def _safety_phase(self) -> None:
         self.injector.set_weather(self.settings)
