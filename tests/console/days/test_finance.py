@@ -275,7 +275,7 @@ def test_prices_and_what_one_may_do_alone(desk, town, at_desk, tmp_path):
 @pytest.fixture
 def tomorrow(town):
     """Nodes and console are killed, and come back a day later. The ledger's time never goes back, so this test is the
-    town's last (tests/conftest.py)."""
+    town's last (tests/lanes.py)."""
     ahead = Launch(environment={"LD_PRELOAD": str(FAKETIME), "FAKETIME": "+1d"})
     # On a faked monotonic clock, the nodes may elect no leader. On the real one, the console's time.sleep fails.
     real_timers = {"FAKETIME_DONT_FAKE_MONOTONIC": "1", "FAKETIME_FORCE_MONOTONIC_FIX": "0"}
