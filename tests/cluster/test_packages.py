@@ -31,7 +31,7 @@ def test_on_a_machine_without_apt_one_line_says_what_is_left_out(tmp_path: Path)
     wanted = {
         package
         for program, package in (packages.DEBIAN_PACKAGES | packages.TEST_PACKAGES).items()
-        if program != packages.NETAVARK or not Path(program).exists()  # An empty PATH does not hide this one.
+        if not (program.startswith("/") and Path(program).exists())  # An empty PATH does not hide these.
     }
     assert of_apt.endswith(f"needs root and apt: sudo apt-get install {' '.join(sorted(wanted))}")
 
