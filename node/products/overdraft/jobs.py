@@ -29,7 +29,7 @@ from node.payments.kinds import KindTerms, Signer, new_kind
 from node.payments.limits import available_minor
 from node.payments.plan import Leg, content_hash, derived_id, pack_chain
 from node.products.overdraft.notices import REMINDER, OverdraftNotice, Reminder, notice_command
-from node.products.overdraft.records import Debt, TransferBlocks, each_owed_minor, overdraft_of, read_debt
+from node.products.overdraft.records import Debt, each_owed_minor, overdraft_of, read_debt
 from node.products.overdraft.terms import CONTROL, TERMS, TermsVersions, lender_of, terms_now
 from node.service.accounts.status import SHUT
 from node.service.accounts.sub_accounts import SubAccounts, owner_of
@@ -84,10 +84,10 @@ class Collector:
 
     async def _debts(self, currency: str, accounts: list[int]) -> AsyncIterator[tuple[int, Debt, int]]:
         """Yield each account with its debt and its lender, unless that lender is frozen or closed."""
-        store, clock, blocks, entries = self._store, clock_of(currency), TransferBlocks(self._store), 0
+        store, clock, entries = self._store, clock_of(currency), 0
         self._daily.job.require_running()
         for account in accounts:
-            debt = self._daily.job.attempt(f"debt account {account}", read_debt, store, account, clock, blocks)
+            debt = self._daily.job.attempt(f"debt account {account}", read_debt, store, account, clock)
             if debt is None or not debt.entries:
                 continue
             lender = debt.lender or lender_of(store, terms_now(self._view, currency))

@@ -7,9 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import re
-import struct
 from collections.abc import Collection, Iterator, Sequence
-from functools import partial
+from operator import itemgetter
 
 import numpy as np
 from kibubu.overdraft.v1 import overdraft_pb2 as pb
@@ -20,8 +19,8 @@ from kibubu_client.country_clock import Clock, clock_of
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import AccountKind, Column
 from node.ledger.features import HOUR_NS
-from node.ledger.history import BrokenHistoryError, Int64s
-from node.ledger.records import OFFSET_BITS, TransferFlag
+from node.ledger.history import Int64s
+from node.ledger.records import TRANSFER, TransferFlag
 from node.ledger.statuses import TransferCode
 from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT
@@ -31,14 +30,12 @@ from node.service.payments.parties import PaymentParties
 from node.service.payments.view import LedgerView
 from node.service.records.codecs import NUMBER_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType, RecordVersion, never
-from node.storage.batch_codec import OpenBatch
 from node.storage.books.ledger_store import LedgerStore
 
 _NOT_MOVED = int(TransferFlag.PENDING | TransferFlag.VOID)
-_FIELDS = struct.Struct("<16xQQq32xQ8xHH4x32s")  # from TRANSFER: accounts, amount, reference, code, flags, narrative
-_LINKS = struct.Struct("<40xQQQ")  # from OUTCOME: debit_previous, credit_previous, original
-_DEBT, _DEBT_FEE = int(TransferCode.DEBT), int(TransferCode.DEBT_FEE)
-TRANSFERS_IN_BLOCK, BLOCKS_KEPT_MAX = 64, 512
+_NAMES = ("flags", "code", "amount_minor", "credit_account", "reference", "narrative")
+_FIELDS = itemgetter(*map((TRANSFER.names or ()).index, _NAMES))  # faster than reading each field of a NumPy record
+_OWN_CODES = (TransferCode.DEBT, TransferCode.DEBT_FEE)
 TERMS_NARRATIVE, _TERMS_NUMBER = b"Terms %d", re.compile(rb"Terms (\d+)")
 ENTRIES_MAX = 400  # A debt is read on the event loop, so beyond this it grows by only a fee and a repayment a day.
 LOAN_BOOK_ACCOUNTS_MAX = 500
@@ -157,31 +154,9 @@ def each_owed_minor(store: LedgerStore, debt_accounts: Int64s) -> Int64s:
     return owed
 
 
-class TransferBlocks(dict[int, tuple[bytes, bytes, int]]):
-    """Copies of neighbouring transfers, with their outcomes and their time, by the first transfer's reference.
-
-    The daily fees of neighbouring accounts are in the same log entries, so their readers can share the blocks.
-    """
-
-    def __init__(self, store: LedgerStore) -> None:
-        self.store = store
-
-    def __missing__(self, first: int) -> tuple[bytes, bytes, int]:
-        if len(self) >= BLOCKS_KEPT_MAX:
-            self.clear()
-        position, offset = divmod(first, 1 << OFFSET_BITS)
-        block = self[first] = self.store.from_entry(position, partial(self._copy, offset))
-        return block
-
-    @staticmethod
-    def _copy(offset: int, opened: OpenBatch) -> tuple[bytes, bytes, int]:
-        rows = slice(offset, offset + TRANSFERS_IN_BLOCK)
-        return opened.entry.transfers[rows].tobytes(), opened.batch.outcomes[rows].tobytes(), opened.batch.timestamp_ns
-
-
-def read_debt(store: LedgerStore, debt_account: int, clock: Clock, blocks: TransferBlocks | None = None) -> Debt:
+def read_debt(store: LedgerStore, debt_account: int, clock: Clock) -> Debt:
     entries = []
-    for change, before_minor in changes_of(TransferBlocks(store) if blocks is None else blocks, debt_account, clock):
+    for change, before_minor in changes_of(store, debt_account, clock):
         if not before_minor + change.amount_minor:
             break
         entries.append(change)
@@ -190,27 +165,19 @@ def read_debt(store: LedgerStore, debt_account: int, clock: Clock, blocks: Trans
     return Debt(entries[::-1])
 
 
-def changes_of(blocks: TransferBlocks, debt_account: int, clock: Clock) -> Iterator[tuple[DebtChange, int]]:
+def changes_of(store: LedgerStore, debt_account: int, clock: Clock) -> Iterator[tuple[DebtChange, int]]:
     """Yield all changes of a debt account, newest first, each with what was owed before it."""
-    left_minor, at = blocks.store.newest_move(debt_account)
-    while at:
-        row = at % TRANSFERS_IN_BLOCK
-        transfers, outcomes, time_ns = blocks[at - row]
-        debit_previous, credit_previous, original = _LINKS.unpack_from(outcomes, row * _LINKS.size)
-        if original:  # A post or void may omit the accounts and the amount of its pending transfer.
-            transfers, row = blocks.store.transfer_at(at).record.tobytes(), 0
-        debit, credit, amount_minor, reference, code, flags, text = _FIELDS.unpack_from(transfers, row * _FIELDS.size)
-        if debt_account not in (debit, credit):
-            raise BrokenHistoryError(f"the history of account {debt_account} leads to another account's transfer")
-        at = debit_previous if debit == debt_account else credit_previous
+    left_minor, newest = store.newest_move(debt_account)
+    for transfer in store.history(debt_account, newest):
+        flags, code, amount_minor, credit_account, reference, narrative = _FIELDS(transfer.record.item())
         if flags & _NOT_MOVED:
             continue
-        reference = reference if code in (_DEBT, _DEBT_FEE) else 0  # An operator's transfer may have any.
-        amount_minor *= 1 if credit == debt_account else -1
-        is_fee = amount_minor > 0 and code == _DEBT_FEE
-        day = reference + 1 if is_fee and reference else clock.day_number(time_ns)
+        reference = reference if code in _OWN_CODES else 0  # An operator's transfer may have any.
+        amount_minor *= 1 if credit_account == debt_account else -1
+        is_fee = amount_minor > 0 and code == TransferCode.DEBT_FEE
+        day = reference + 1 if is_fee and reference else clock.day_number(transfer.timestamp_ns)
         left_minor -= amount_minor
-        yield DebtChange(day, amount_minor, is_fee, reference, code, time_ns, text), left_minor
+        yield DebtChange(day, amount_minor, is_fee, reference, code, transfer.timestamp_ns, narrative), left_minor
 
 
 _NO_DEBT = Debt(())
@@ -320,7 +287,7 @@ class LoanBookPage:
 
     def __init__(self, view: LedgerView, request: pb.GetLoanBookRequest, lenders: Collection[int]) -> None:
         self._view, self._request, self._lenders, self._entries = view, request, lenders, 0
-        self._currency, self._blocks = CURRENCIES[request.currency], TransferBlocks(view.store)
+        self._currency = CURRENCIES[request.currency]
         self._lender_now = lender_of(view.store, terms_now(view, request.currency))
 
     async def read(self) -> pb.GetLoanBookResponse:
@@ -337,7 +304,7 @@ class LoanBookPage:
     async def _debts(self, account: int) -> list[Debt]:
         """Return the debts that were open at any time of the period, without their later changes."""
         debts, entries = [], list[DebtChange]()
-        for change, before_minor in changes_of(self._blocks, account, self._currency.clock):
+        for change, before_minor in changes_of(self._view.store, account, self._currency.clock):
             self._entries += 1
             if not self._entries % ENTRIES_IN_TURN_MAX:
                 await asyncio.sleep(0)

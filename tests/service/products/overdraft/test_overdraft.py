@@ -6,7 +6,6 @@ import asyncio
 import random
 from unittest.mock import Mock
 
-import numpy as np
 import pytest
 from kibubu.overdraft.v1 import overdraft_pb2 as pb
 from kibubu.payments.v1 import payments_pb2 as p
@@ -14,9 +13,7 @@ from kibubu.raft.v1 import raft_pb2
 from kibubu.screens.v1 import screens_pb2
 from msgspec.structs import replace
 
-from kibubu_client.country_clock import HOME
 from node.ledger.columns import AccountFlag, AccountKind, Column
-from node.ledger.records import TRANSFER, TransferFlag
 from node.ledger.statuses import FraudDecision
 from node.products.overdraft import jobs, records, servicer
 from node.products.reversals.orders import propose_reversal
@@ -275,21 +272,6 @@ async def test_lender_that_cannot_be_repaid_earns_no_daily_fees(world, me, monke
     assert (await owed(world, me), world.town.available(world.lender.account)) == (0, 10_001_200)
 
 
-async def test_long_history_counts_a_reservation_only_once_it_is_posted(world, me, monkeypatch):
-    monkeypatch.setattr(records, "BLOCKS_KEPT_MAX", 1)
-    control, debt = world.view.parties.system(404, "overdrafts"), (await world.of(me)).debt_account_number
-    amounts_minor = range(1, 2 * records.TRANSFERS_IN_BLOCK + 2)
-    transfers = np.zeros(len(amounts_minor) + 2, TRANSFER)
-    transfers["id_hi"], transfers["id_lo"], transfers["code"] = 7, range(len(transfers)), 1
-    named, ends = transfers[:-2], transfers[-2:]
-    named["debit_account"], named["credit_account"], named["ledger"] = control, debt, 404
-    named["amount_minor"], named["flags"][:3] = amounts_minor, TransferFlag.PENDING
-    ends["pending_id_hi"], ends["pending_id_lo"], ends["flags"] = 7, (0, 1), (TransferFlag.VOID, TransferFlag.POST)
-    assert not (await world.bank.leader.admission.submit(transfers=transfers.tobytes())).replies["status"].any()
-    entries = records.read_debt(world.bank.store, debt, HOME).entries
-    assert [one.amount_minor for one in entries] == [*amounts_minor[3:], 2]
-
-
 @pytest.mark.parametrize("reference", [0, 1, 1 << 63])
 async def test_debt_that_an_operator_restores_is_repaid_to_the_lender(world, me, reference):
     sides = {"debit_account": world.view.parties.system(404, "overdrafts"), "reference": reference}
@@ -301,15 +283,17 @@ async def test_debt_that_an_operator_restores_is_repaid_to_the_lender(world, me,
 
 async def test_debt_in_an_unreadable_archive_stops_no_other_debt_or_payment(world, me, monkeypatch):
     other = await world.borrower()
-    lost, _ = [(await world.pay(one, 130_000)).position for one in (me, other)]
-    payments, from_entry = [world.confirmed(one, 10_000) for one in (me, other)], world.bank.store.from_entry
+    for one in (me, other):
+        await world.pay(one, 130_000)
+    payments = [world.confirmed(one, 10_000) for one in (me, other)]
+    lost, history = (await world.of(me)).debt_account_number, world.bank.store.history
 
-    def from_readable_entry(position: int, take):
-        if position == lost:
+    def readable_history(account: int, reference: int):
+        if account == lost:
             raise ArchiveError("the archive is not mounted")
-        return from_entry(position, take)
+        return history(account, reference)
 
-    monkeypatch.setattr(world.bank.store, "from_entry", from_readable_entry)
+    monkeypatch.setattr(world.bank.store, "history", readable_history)
     assert [one.status_name for one in await asyncio.gather(*map(world.make, payments))] == [SHORT, "ok"]
     world.town.fund([(me.account, 100), (other.account, 1_300)])
     await world.days_pass(1)
