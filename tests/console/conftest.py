@@ -1,16 +1,13 @@
 """The console's certificates and configuration, and the console itself without a cluster behind it."""
 
-import re
-import secrets
+import asyncio
 import shutil
 import socket
-import sqlite3
 from contextlib import closing
+from pathlib import Path
 
 import httpx
 import pytest
-import sqlalchemy as sa
-from anyio.from_thread import start_blocking_portal
 from argon2.profiles import CHEAPEST
 from prometheus_client import CollectorRegistry
 from psycopg.conninfo import conninfo_to_dict
@@ -20,9 +17,7 @@ from console.access.roster import Roster
 from console.app import application
 from console.config import load_config
 from console.database.engine import Postgres
-from console.index.name_search import NameKey
 from console.index.search_index import SearchIndex
-from console.index.tables import accounts
 from console.records import FILE_NAME, Records, secret
 from console.state import AppState
 from kibubu_client.errors import NotAppliedError
@@ -33,37 +28,6 @@ from tests.console.access.invited import Invited
 from tests.console.client import Client
 
 HOST = "127.0.0.1:7171"
-INDEX_SECRET = b"key"
-
-
-class CompiledSql:
-    """One engine's cache of compiled statements. It shares them with earlier engines, because each test has new ones.
-
-    SQLAlchemy's keys begin with the engine's dialect. A statement on the index's accounts is not shared, because it
-    encrypts names with the key of its own engine.
-    """
-
-    _shared = sa.util.LRUCache(3_000)
-
-    def __init__(self):
-        self._own = {}
-
-    def get(self, key):
-        return self._shared.get((key[0].name, *key[1:])) or self._own.get(key)
-
-    def __setitem__(self, key, compiled):
-        if re.search(rf"\b{accounts.name}\b", compiled.string):
-            self._own[key] = compiled
-        else:
-            self._shared[key[0].name, *key[1:]] = compiled
-
-
-@pytest.fixture(autouse=True)
-def _shared_sql(monkeypatch):
-    def create_engine(url, create=sa.create_engine, **options):
-        return create(url, execution_options={"compiled_cache": CompiledSql()}, **options)
-
-    monkeypatch.setattr(sa, "create_engine", create_engine)
 
 
 @pytest.fixture(scope="session")
@@ -83,27 +47,25 @@ def _migrate(place):
     """Make the tables once, because copying them is much quicker. Each copy gets a secret of its own."""
     with closing(Records(place)) as made, made.transaction("secret") as db:
         db.execute(secret.delete())
-    SearchIndex(place, INDEX_SECRET).close()
-
-
-def _new_secrets(request):
-    """Return a secret for the records, and the fingerprint of the key with which this test opens the index."""
-    own = secrets.token_bytes(32)
-    return own, NameKey(own if "served" in request.fixturenames else INDEX_SECRET).fingerprint
 
 
 @pytest.fixture(scope="session")
-def reused_postgres(postgres_server):
-    with postgres_server.database() as template:
-        _migrate(template)
-        with postgres.ReusedDatabase(postgres_server, conninfo_to_dict(template.url)["dbname"]) as reused:
-            yield reused
+def postgres_template(postgres_server):
+    with postgres_server.database() as database:
+        _migrate(database)
+        yield conninfo_to_dict(database.url)["dbname"]
 
 
 @pytest.fixture(scope="session")
-def sqlite_template(tmp_path_factory):
+def copy_tables(tmp_path_factory):
     _migrate(template := tmp_path_factory.mktemp("records"))
-    return template
+
+    def copy(folder):
+        if isinstance(folder, Path) and not (folder / FILE_NAME).exists():
+            folder.mkdir(mode=0o700, exist_ok=True)
+            shutil.copy(template / FILE_NAME, folder)
+
+    return copy
 
 
 @pytest.fixture
@@ -113,44 +75,31 @@ def postgres_place(postgres_server):
 
 
 @pytest.fixture
-def migrated_postgresql(request, reused_postgres):
-    database, (own, fingerprint) = reused_postgres.emptied(), _new_secrets(request)
-    reused_postgres.connection.execute("INSERT INTO secret (value) VALUES (%s)", [own])
-    reused_postgres.connection.execute("UPDATE search_index.cursor SET key_fingerprint = %s", [fingerprint])
-    return database
-
-
-@pytest.fixture
-def migrated_sqlite(request, tmp_path, sqlite_template):
-    folder = shutil.copytree(sqlite_template, tmp_path / "data", dirs_exist_ok=True)
-    own, fingerprint = _new_secrets(request)
-    with closing(sqlite3.connect(folder / FILE_NAME, isolation_level=None)) as db:
-        db.execute("ATTACH ? AS search_index", [str(folder / "index.sqlite")])
-        db.execute("INSERT INTO secret (value) VALUES (?)", [own])
-        db.execute("UPDATE search_index.cursor SET key_fingerprint = ?", [fingerprint])
-    return folder
+def migrated_postgres(postgres_server, postgres_template):
+    with postgres_server.database(postgres_template) as database:
+        yield database
 
 
 @pytest.fixture(params=["sqlite", "postgresql"])
 def place(request, tmp_path):
     """A new place for the records and the search index. The test runs once on each database."""
-    if {"records", "served"} & {*request.fixturenames}:
-        return request.getfixturevalue(f"migrated_{request.param}")
     if request.param == "postgresql":
-        return request.getfixturevalue("postgres_place")
+        needs_tables = {"records", "served"} & {*request.fixturenames}
+        return request.getfixturevalue("migrated_postgres" if needs_tables else "postgres_place")
     (tmp_path / "data").mkdir(exist_ok=True)
     return tmp_path / "data"
 
 
 @pytest.fixture
-def records(place):
+def records(place, copy_tables):
+    copy_tables(place)
     with closing(Records(place)) as opened:
         yield opened
 
 
 @pytest.fixture
 def index(place):
-    with closing(SearchIndex(place, INDEX_SECRET)) as opened:
+    with closing(SearchIndex(place, b"key")) as opened:
         yield opened
 
 
@@ -167,10 +116,9 @@ def config_file(tmp_path, authority_folder):
 
 
 class Served(httpx.BaseTransport):
-    """The application, called in this process. The portal keeps one event loop and its threads for all requests."""
+    """The application, called in this process."""
 
-    def __init__(self, config_file, portal):
-        self._portal = portal
+    def __init__(self, config_file):
         self.now_ns, self.registry = 1_800_000_000 * 10**9, CollectorRegistry()
         self.parts = AppState(load_config(config_file), self.registry, lambda: self.now_ns)
         self._application = httpx.ASGITransport(application(self.parts, follows=False))
@@ -183,7 +131,7 @@ class Served(httpx.BaseTransport):
                 response.status_code, headers=response.headers, content=b"".join([one async for one in response.stream])
             )
 
-        return self._portal.call(answer)
+        return asyncio.run(answer())
 
     def client(self, url=f"http://{HOST}"):
         return Client(httpx.Client(transport=self, base_url=url))
@@ -208,19 +156,18 @@ def serve(config_file, database_settings):
     def start(before="", after=""):
         file = config_file.with_name("changed.toml")
         file.write_text(before + config_file.read_text(encoding="utf-8") + after + database_settings, encoding="utf-8")
-        made.append(Served(file, portal))
+        made.append(Served(file))
         return made[-1]
 
-    with start_blocking_portal() as portal:
-        yield start
+    yield start
     for one in made:
         one.parts.close()
 
 
 @pytest.fixture
-def served(request, serve, database_settings):
+def served(serve, tmp_path, database_settings, copy_tables):
     if not database_settings:
-        request.getfixturevalue("migrated_sqlite")
+        copy_tables(tmp_path / "data")
     return serve()
 
 

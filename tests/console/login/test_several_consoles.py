@@ -30,8 +30,8 @@ def database_settings(place):
 
 
 @pytest.fixture
-def balancer(served, serve):
-    return Balancer(served, serve())
+def balancer(serve):
+    return Balancer(serve(), serve())
 
 
 def test_a_login_survives_a_restart(serve, invite):

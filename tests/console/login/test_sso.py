@@ -36,7 +36,7 @@ def serve_with(serve, tmp_path, monkeypatch):
 
 
 @pytest.fixture
-def served(serve_with, provider, migrated_sqlite):
+def served(serve_with, provider):
     return serve_with(provider.url)
 
 

@@ -1,7 +1,6 @@
 """The banks' position is either right or marked as incomplete, and a signed report never changes."""
 
 import random
-import shutil
 from contextlib import closing, suppress
 
 import pytest
@@ -99,22 +98,17 @@ def check_random_days(bank, seed):
     return complete
 
 
-@pytest.fixture
-def check_seed(sqlite_template, tmp_path):
-    def check(seed):
-        folder = shutil.copytree(sqlite_template, tmp_path / str(seed))
-        with closing(Records(folder)) as records, closing(SearchIndex(None, b"key")) as index:
-            return check_random_days(Desk(records, index), seed)
-
-    return check
+def check_in_memory(seed):
+    with closing(Records(None)) as records, closing(SearchIndex(None, b"key")) as index:
+        return check_random_days(Desk(records, index), seed)
 
 
 def test_the_position_is_right_or_incomplete_on_both_databases(bank):
     assert check_random_days(bank, 1) > 0
 
 
-def test_the_position_is_right_or_incomplete_for_random_histories(check_seed):
-    assert sum(map(check_seed, range(25))) > 200
+def test_the_position_is_right_or_incomplete_for_random_histories():
+    assert sum(map(check_in_memory, range(25))) > 200
 
 
 @pytest.mark.parametrize(
@@ -125,10 +119,10 @@ def test_the_position_is_right_or_incomplete_for_random_histories(check_seed):
         (BankAccounts, "has_whole_day", lambda *_: True),
     ],
 )
-def test_the_property_notices_a_planted_fault(check_seed, monkeypatch, owner, name, fault):
+def test_the_property_notices_a_planted_fault(monkeypatch, owner, name, fault):
     monkeypatch.setattr(owner, name, fault)
     with pytest.raises(AssertionError, match=r"seed \d+"):
-        sum(map(check_seed, range(25)))
+        sum(map(check_in_memory, range(25)))
 
 
 def test_partners_debts_and_unfunded_commission_must_be_covered_too():
