@@ -108,6 +108,12 @@ FAULTS = {
     ),
     "quote_covers_other_amount": ("products.remittances.orders:_promised", "quote.amount_minor", "order.amount_minor"),
     "bank_reference_in_other_case": ("products.treasury.records:_reference_key", "normalise(reference)", "reference"),
+    "refused_callback_is_delivered": (
+        "outputs.callbacks.deliveries:DeliveryDraft._end_or_retry", "is_success(attempt)", "True",
+    ),
+    "lost_callback_is_not_repeated": (
+        "outputs.callbacks.queues:Schedule.pass_time", "queued.queue.due.append(queued)", "pass",
+    ),
 }  # fmt: skip
 
 

@@ -9,6 +9,7 @@ from node.installed import PRODUCTS
 from node.storage import backup
 from tests.simulation.platform.planted import FAULTS, plant
 from tests.simulation.platform.workloads import WORKLOADS
+from tests.simulation.platform.workloads.business_payments import FIRST_ATTEMPTS
 from tests.simulation.platform.workloads.rails import FATES
 from tests.simulation.profiles import PLATFORM
 from tests.simulation.run import run_many, run_seed
@@ -17,7 +18,9 @@ from tests.simulation.test_seeds import ROOT, fresh_seeds, simulate
 FIXED_SEEDS, FRESH_SEEDS_COUNT = range(1, 21), 5
 TAXED_SEEDS = (22, 23, 25)  # Their tariff has percentages and taxes, and customer protection is on.
 WAITING_SEEDS = (32, 31)  # Unusual money also waits.
+CALLBACK_SEEDS = (100,)  # The first attempt of a callback can be late, refused or lost.
 RARE_SEEDS = (85,)  # A partner takes a credit back from a frozen wallet.
+SEEDS = (*FIXED_SEEDS, *TAXED_SEEDS, *WAITING_SEEDS, *CALLBACK_SEEDS, *RARE_SEEDS)
 # The planted faults that each seed is known to find quickly. If it stops finding one, the other seeds are searched.
 FINDS = {
     2: {"largest_balance_ignored", "contradiction_ignored", "missed_days_skipped", "any_secret_redeems"},
@@ -37,6 +40,7 @@ FINDS = {
     14: {"quote_covers_other_amount"},
     22: {"allowance_is_for_each_payment", "levy_booked_as_duty"},
     32: {"wait_is_skipped_outside", "wait_is_skipped_inside", "wait_loses_its_rest"},
+    100: {"refused_callback_is_delivered", "lost_callback_is_not_repeated"},
 }  # fmt: skip
 EVENTS = {
     "wait ended", "waiting money recovered", "waiting payment stopped", "waiting payment posted",
@@ -49,7 +53,7 @@ EVENTS = {
     "recovered from savings", "backup restored", "backup restored in a daily run", "overdraft written off",
     "credit taken back", "credit taken from a frozen wallet", "credit not committed", "paid while cooling off",
     "stolen money returned", "victim reimbursed", "report rejected",
-    *(f"partner reported {fate.lower()}" for fate in FATES),
+    *(f"partner reported {fate.lower()}" for fate in FATES), *(f"callback {fate}" for fate in FIRST_ATTEMPTS),
 }  # fmt: skip
 
 
@@ -77,7 +81,7 @@ def test_every_fault_can_still_be_planted():
 
 @pytest.mark.long
 def test_fixed_seeds_reach_every_event_and_keep_every_invariant():
-    assert EVENTS - events_without_violation([*FIXED_SEEDS, *TAXED_SEEDS, *WAITING_SEEDS, *RARE_SEEDS]) == set()
+    assert EVENTS - events_without_violation(SEEDS) == set()
 
 
 @pytest.mark.long
@@ -88,7 +92,7 @@ def test_seeds_derived_from_the_source_keep_every_invariant():
 @pytest.mark.long
 @pytest.mark.parametrize("name", FAULTS)
 def test_planted_fault_is_found(name):
-    seeds = sorted((*FIXED_SEEDS, *TAXED_SEEDS, *WAITING_SEEDS), key=lambda seed: name not in FINDS.get(seed, ()))
+    seeds = sorted(SEEDS, key=lambda seed: name not in FINDS.get(seed, ()))
     found = next(filter(None, (run_seed(seed, name, PLATFORM).violations for seed in seeds)), [])
     assert found
     assert not re.search("Error|logged|Traceback", found[0]), "an invariant must find the fault, not a crash"

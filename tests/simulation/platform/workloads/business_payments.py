@@ -1,6 +1,6 @@
 """A business collects and pays out through the API. Money moves once for a completed operation, and for no other.
 
-Every operation ends, and its result reaches the business.
+Every operation ends, and its result reaches the business, even if the first attempt to deliver it fails.
 """
 
 from __future__ import annotations
@@ -15,6 +15,10 @@ from tests.simulation.platform.town import MAKER, Party, Workload
 
 API, URL = "api/api", "https://shop.example/callback"
 CREDENTIAL = {"key_id": "simulated", "secret": "the-simulated-secret"}
+FIRST_ATTEMPTS = {  # the seconds until the API edge reports, and the HTTP status in each of its reports
+    "acknowledged": (0, [200]), "acknowledged late": (0.8, [200]), "refused": (0, [500]), "refused late": (0.8, [503]),
+    "reported twice": (0, [500, 500]), "lost with its edge": (0, []),
+}  # fmt: skip
 
 
 def new_reference(town):
@@ -34,6 +38,8 @@ async def submit(town, **order):
 class BusinessPayments(Workload):
     async def set_up(self):
         self._operations, self._callbacks = [], {}
+        self._is_unreliable = self.town.world.plan.seed % 200 >= 100
+        self._attempted, self._sending = set(), asyncio.Lock()
         self._shop = {"kind": "paybill", "number": self.town.paybill.number}
         key = {
             "key_id": CREDENTIAL["key_id"], "business": "shop", "holder": "holder",
@@ -82,9 +88,28 @@ class BusinessPayments(Workload):
     async def serve(self):
         while True:
             for parcel in (await self.town.ask("ClaimParcels", API, room=20, room_for_slow=20)).parcels:
-                operation, attempt = parcel.event.operation, {"method": "POST", "url": URL, "status": 200}
-                self._callbacks.setdefault(operation.operation_id, set()).add((parcel.event.id, operation.state))
-                await self.town.ask("ReportAttempts", API, reports=[{"ticket": parcel.ticket, "attempt": attempt}])
+                async with self._sending:
+                    await self._deliver(parcel)
+
+    async def _deliver(self, parcel):
+        town, event, fate = self.town, parcel.event, "acknowledged"
+        if self._is_unreliable and event.id not in self._attempted:
+            self._attempted.add(event.id)
+            fate = town.world.rng("callback", event.id).choice([*FIRST_ATTEMPTS])
+            town.count(f"callback {fate}")
+        delay_s, statuses = FIRST_ATTEMPTS[fate]
+        if 200 in statuses:
+            self._callbacks.setdefault(event.operation.operation_id, set()).add((event.id, event.operation.state))
+        if delay_s:
+            await asyncio.sleep(delay_s)
+        for status in statuses:
+            attempt = {"method": "POST", "url": URL, "status": status}
+            await town.ask("ReportAttempts", API, reports=[{"ticket": parcel.ticket, "attempt": attempt}])
+
+    async def finish(self):
+        if self._is_unreliable:
+            async with self._sending:
+                self._is_unreliable = False
 
     async def check(self):
         town = self.town
