@@ -6,6 +6,7 @@ Its packages are pinned by npm's lock file and installed on first use. Without n
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import hashlib
 import json
 import os
@@ -50,6 +51,12 @@ def ready(folder: Path | None = None) -> str:
     if missing:
         return f"{' and '.join(missing)} not found: calls from another language are left out"
     folder = folder or _client_folder()
+    with (folder / "package.json").open("rb") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)  # `npm ci` would delete what another process is installing.
+        return _install(folder)
+
+
+def _install(folder: Path) -> str:
     stamp, lock = folder / "node_modules" / ".package-lock.json", folder / "package-lock.json"
     if stamp.exists() and stamp.stat().st_mtime >= lock.stat().st_mtime:
         return ""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import fcntl
 import json
 import os
 import shutil
@@ -23,9 +22,7 @@ FOLDER = Path(__file__).resolve().parent
 def installed() -> None:
     if not (shutil.which("node") and shutil.which("npm")):
         pytest.skip("node and npm are not installed")
-    with (FOLDER / "package.json").open() as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)  # another worker may be installing them
-        assert ready(FOLDER) == ""
+    assert ready(FOLDER) == ""
 
 
 async def run(shop: Shop, **more: str) -> object:
