@@ -27,7 +27,7 @@ PACKAGING = ROOT / "deploy" / "packaging"
 PROJECTS = {"kibubu": ROOT, "kibubu-host": PACKAGING / "host", "kibubu-client": PACKAGING / "client"}
 # Taken before any test moves HOME, for there are pip's settings and uv's cache.
 OUTSIDE = {name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "KIBUBU_", "VIRTUAL_"))}
-_UNCHECKED = struct.pack("<IQ", 1, 0)  # Bytecode with this header holds whatever its source's time is (PEP 552).
+_UNCHECKED = struct.pack("<IQ", 1, 0)  # Python does not check such bytecode against its source (PEP 552).
 WARM_UP = {  # by the folder in which an installation looks for the kernels
     "node/ledger": "import gc; gc.set_threshold(50_000); from node.warm_up import warm_up; warm_up()",
     "fraud": (
@@ -174,7 +174,8 @@ def _store(root, source: str, compiled: str) -> str | None:
     if not (_exists(f"{root}/{compiled}") and _exists(f"{root}/{source}")):
         return None
     code = Path(root, compiled).read_bytes()
-    if code[8:16] != _stamp(Path(root, source)):
+    is_older = Path(root, compiled).stat().st_mtime_ns < Path(root, source).stat().st_mtime_ns
+    if is_older or code[8:16] != _stamp(Path(root, source)):  # The stamp has only whole seconds.
         return None
     if not _exists(stored := _place_in_cache(root, source, compiled)):
         BYTECODE.mkdir(parents=True, exist_ok=True)

@@ -8,6 +8,7 @@ import json
 import os
 import re
 import shlex
+import shutil
 import ssl
 from collections.abc import Mapping
 from pathlib import Path
@@ -89,6 +90,8 @@ def _build(folder: Path) -> None:
     files = (Path(__file__), _DOCKERFILE, *sorted((folder / "etc").iterdir()))
     inputs = (debian_base(), run(folder / "buildah", "--version"), *map(Path.read_bytes, files))
     link_or_copy(kept("image-layers", inputs, _build_first_layers) / "store", into=folder)
+    for lock in [*folder.glob("store/*.lock"), *folder.glob("store/*/*.lock")]:  # buildah writes these in place.
+        Path(shutil.copy(lock, folder / "own")).replace(lock)
     for service in COMPOSE.values():
         if (build := service.get("build")) and _is_wanted(service["image"]):
             context = (DEPLOY / build["context"]).resolve()
