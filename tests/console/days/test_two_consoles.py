@@ -23,7 +23,6 @@ from kibubu_shared.admin.nodes import processes
 from kibubu_shared.admin.nodes.health import answers_http
 from kibubu_shared.admin.nodes.services import process_environment, start_service
 from tests.cluster.phone import wait_for
-from tests.console.days.conftest import WORKER_AT_ONCE
 from tests.console.days.test_finance import camt
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(400)]
@@ -37,7 +36,7 @@ class Pair:
         self.layout, port = layout, free_port_base()
         self.records = Records(load_config(layout.config_file(REVIEW)).place)
         self.addresses = {"first": layout.review_address, "second": f"127.0.0.1:{port}"}
-        settings = layout.config_file(REVIEW).read_text(encoding="utf-8").replace(WORKER_AT_ONCE, "")
+        settings = layout.config_file(REVIEW).read_text(encoding="utf-8")
         settings = settings.replace(layout.review_address, self.addresses["second"])
         (file := folder / "second.toml").write_text(
             settings.replace(layout.metrics_address(REVIEW), f"127.0.0.1:{port + 1}"), encoding="utf-8"
