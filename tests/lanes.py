@@ -18,10 +18,9 @@ INSTALLING = (
     "tests/install/test_extras.py",
     "tests/install/deploy/test_images.py",
 )
-LONGEST = (  # The host test needs most of the processors, and the files that follow it mostly wait.
-    "tests/hosts/test_manual.py", "tests/connectors/fspiop/", "tests/cluster/profile/", "tests/chaos/",
-)  # fmt: skip
-DAYS, GUARDS, SEEDS = "tests/console/days/", "tests/guards/", "tests/simulation/test_seeds.py"
+LONGEST = ("tests/hosts/test_manual.py", "tests/connectors/fspiop/", "tests/cluster/profile/", "tests/chaos/")
+DAYS, SEEDS = "tests/console/days/", "tests/simulation/test_seeds.py"
+_FIRST, _EARLY, _USUAL, _LATE, _LAST = range(5)
 
 
 def mark(items):
@@ -43,19 +42,19 @@ def _turn(item):
     can use all processors."""
     name = item.nodeid
     if name.startswith(INSTALLING):
-        return (0,) if item.get_closest_marker("unhurried") else (5,)
+        return (_FIRST,) if item.get_closest_marker("unhurried") else (_LAST,)
     if name.startswith(LONGEST) and item.get_closest_marker("cluster"):
-        return 1, [name.startswith(path) for path in LONGEST].index(True)
+        return _EARLY, [name.startswith(path) for path in LONGEST].index(True)
     if name.startswith(DAYS):
         return (
-            3,
+            _LATE,
             group_of(name),
-            "tomorrow" in item.fixturenames,  # The morning after ends the days.
-            "pair" in item.fixturenames,  # A pair adds bank statements.
-            "anchored" in item.name,  # The anchor needs a minute without a restart of the console.
-            "test_compliance_worker" not in name,  # It restarts the console.
+            "tomorrow" in item.fixturenames,  # Last, because it moves to the next day.
+            "pair" in item.fixturenames,  # Late, because a pair adds bank statements.
+            "anchored" in item.name,  # Late, because it needs a minute without a restart of the console.
+            "test_compliance_worker" not in name,  # That file is first, because it restarts the console.
         )
-    return (4,) if name.startswith((GUARDS, SEEDS)) else (2,)
+    return (_LAST,) if name.startswith(SEEDS) else (_USUAL,)
 
 
 def group_of(name):

@@ -6,7 +6,6 @@ import contextlib
 import shutil
 from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from itertools import compress
 
 from cluster.operations import credentials, documents
 from cluster.operations.profiles import apply_profile, preview_profile
@@ -291,12 +290,13 @@ def down(layout: Layout, say: Say) -> int:
     """Stop the running services, and return their number. Those that no other service depends on stop together."""
     in_turn = [SIMULATOR, *reversed(NODE_IDS), FRAUD]
     together = [name for name in (GRAFANA, *reversed(layout.services)) if name not in in_turn]
-    stopped = 0
     with ThreadPoolExecutor(len(together)) as pool:
-        for names, each in ((together, pool.map), (in_turn, map)):
-            for name in compress(names, each(processes.stop, map(layout.pid_file, names))):
-                say(f"stopped {name}")
-                stopped += 1
+        stopping = {name: pool.submit(processes.stop, layout.pid_file(name)) for name in together}
+    stopped = 0
+    for name in (*together, *in_turn):
+        if stopping[name].result() if name in stopping else processes.stop(layout.pid_file(name)):
+            say(f"stopped {name}")
+            stopped += 1
     return stopped
 
 

@@ -1,4 +1,4 @@
-"""One real cluster for all tests of this folder: three nodes, sidecar, edge, Prometheus."""
+"""One real cluster for all tests of this folder in a worker: three nodes, sidecar, edge, Prometheus."""
 
 from __future__ import annotations
 

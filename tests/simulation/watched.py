@@ -207,7 +207,7 @@ class SimBackground:
             process.machine.crash("ledger.checkpoint")
 
 
-@cache  # Python optimises code for the classes that it meets, so all processes use the same.
+@cache  # Python optimises code for the classes that it meets, so all processes use the same class.
 def with_points(core_class: type[SafeRaft]) -> type[SafeRaft]:
     base: Any = core_class.parts.leader
 
