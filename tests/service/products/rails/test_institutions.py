@@ -185,11 +185,11 @@ async def test_account_number_longer_than_the_record_is_kept_whole(hub: Hub):
     assert (other.status_name, same.status_name) == (RESERVED, "same_payment_was_just_made")
 
 
-async def test_only_priced_institutions_are_listed(hub: Hub):
+async def test_only_priced_institutions_are_listed(hub: Hub, monkeypatch):
     listed = await hub.call("ListInstitutions", "edge/a", currency="KES")
     assert [(one.institution, one.currency) for one in listed.wallets] == [("other", "KES"), ("uganda", "UGX")]
     assert ([one.name for one in listed.banks], listed.has_airtime) == (["First Bank", "Far Bank"], False)
-    del hub.leader.view.tariffs.in_force(404, hub.leader.now_ns).tables[BANK["kind"]]
+    monkeypatch.delitem(hub.leader.view.tariffs.in_force(404, hub.leader.now_ns).tables, BANK["kind"])
     hub.leader.view.order_makers.clear()
     listed = await hub.call("ListInstitutions", "edge/a", currency="KES")
     assert (len(listed.banks), len(listed.billers), listed.has_airtime) == (0, 1, True)
