@@ -39,7 +39,7 @@ class BusinessPayments(Workload):
     async def set_up(self):
         self._operations, self._callbacks = [], {}
         self._is_unreliable = self.town.world.plan.seed % 200 >= 100
-        self._attempted, self._sending = set(), asyncio.Lock()
+        self._attempted, self._sending, self._last_fates = set(), asyncio.Lock(), []
         self._shop = {"kind": "paybill", "number": self.town.paybill.number}
         key = {
             "key_id": CREDENTIAL["key_id"], "business": "shop", "holder": "holder",
@@ -92,7 +92,7 @@ class BusinessPayments(Workload):
                     await self._deliver(parcel)
 
     async def _deliver(self, parcel):
-        town, event, fate = self.town, parcel.event, "acknowledged"
+        town, event, fate = self.town, parcel.event, self._last_fates.pop() if self._last_fates else "acknowledged"
         if self._is_unreliable and event.id not in self._attempted:
             self._attempted.add(event.id)
             fate = town.world.rng("callback", event.id).choice([*FIRST_ATTEMPTS])
@@ -107,9 +107,11 @@ class BusinessPayments(Workload):
             await town.ask("ReportAttempts", API, reports=[{"ticket": parcel.ticket, "attempt": attempt}])
 
     async def finish(self):
+        """Lose one last callback. No new leader will repeat it, so its lease must expire."""
         if self._is_unreliable:
             async with self._sending:
-                self._is_unreliable = False
+                self._is_unreliable, self._last_fates = False, ["lost with its edge"]
+            await self.do_pay_out(self.town.world.rng("last callback"))
 
     async def check(self):
         town = self.town
