@@ -18,7 +18,12 @@ INSTALLING = (
     "tests/install/test_extras.py",
     "tests/install/deploy/test_images.py",
 )
-LONGEST = ("tests/hosts/test_manual.py", "tests/connectors/fspiop/", "tests/cluster/profile/", "tests/chaos/")
+# The host test is the longest and slows the other worker, so the tests that follow it here have no tight deadlines.
+FIRST_CLUSTERS = (
+    "tests/hosts/test_manual.py", "tests/connectors/fspiop/", "tests/cluster/profile/",
+    *(f"tests/chaos/test_{name}.py" for name in ("platform", "follower_reads", "controls")),
+    "tests/cluster/test_personal_data.py", "tests/cluster/test_tutorial.py", "tests/released/",
+)  # fmt: skip
 DAYS, SEEDS = "tests/console/days/", "tests/simulation/test_seeds.py"
 _FIRST, _EARLY, _USUAL, _LATE, _LAST = range(5)
 
@@ -27,8 +32,8 @@ def mark(items):
     for item in items:
         if item.nodeid.startswith(ONLY_COMPUTE):
             item.add_marker(pytest.mark.unhurried)
-        if item.get_closest_marker("unhurried"):  # it gets no processor while a cluster beside it is under load
-            item.add_marker(pytest.mark.timeout(3_600), append=False)
+        if item.get_closest_marker("unhurried"):  # It may get almost no processor until the other lanes have ended.
+            item.add_marker(pytest.mark.timeout(7_200), append=False)
 
 
 def sort(items):
@@ -43,8 +48,8 @@ def _turn(item):
     name = item.nodeid
     if name.startswith(INSTALLING):
         return (_FIRST,) if item.get_closest_marker("unhurried") else (_LAST,)
-    if name.startswith(LONGEST) and item.get_closest_marker("cluster"):
-        return _EARLY, [name.startswith(path) for path in LONGEST].index(True)
+    if name.startswith(FIRST_CLUSTERS) and item.get_closest_marker("cluster"):
+        return _EARLY, [name.startswith(path) for path in FIRST_CLUSTERS].index(True)
     if name.startswith(DAYS):
         return (
             _LATE,

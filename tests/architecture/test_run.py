@@ -31,7 +31,7 @@ def test_each_test_is_in_one_lane(tmp_path):
 
 
 def test_the_lanes_name_only_existing_tests():
-    named = (*lanes.ONLY_COMPUTE, *lanes.INSTALLING, *lanes.LONGEST, lanes.DAYS, lanes.SEEDS)
+    named = (*lanes.ONLY_COMPUTE, *lanes.INSTALLING, *lanes.FIRST_CLUSTERS, lanes.DAYS, lanes.SEEDS)
     assert [path for path in named if not (RUN.parents[1] / path).exists()] == []
 
 
