@@ -86,7 +86,7 @@ class Leader:
 
 @cache
 def tariffs_with_stop(stop_s: int) -> DatedTariffs:
-    """The sample, with so many seconds in which a send may be stopped. All tests share it."""
+    """The sample, with so many seconds in which a send may be stopped. It is shared, so a test must undo any change."""
     body = (SAMPLE_FOLDER / "kenya-2023-07-29.toml").read_bytes()
     return DatedTariffs.of([tariff_of(body.replace(b"stop_s = 0", b"stop_s = %d" % stop_s), "sample")])
 

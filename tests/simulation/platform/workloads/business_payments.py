@@ -15,6 +15,7 @@ from tests.simulation.platform.town import MAKER, Party, Workload
 
 API, URL = "api/api", "https://shop.example/callback"
 CREDENTIAL = {"key_id": "simulated", "secret": "the-simulated-secret"}
+# A late report arrives after `HOLD_S`, when the leader has already stored the delivery.
 FIRST_ATTEMPTS = {  # the seconds until the API edge reports, and the HTTP status in each of its reports
     "acknowledged": (0, [200]), "acknowledged late": (0.8, [200]), "refused": (0, [500]), "refused late": (0.8, [503]),
     "reported twice": (0, [500, 500]), "lost with its edge": (0, []),
@@ -38,8 +39,8 @@ async def submit(town, **order):
 class BusinessPayments(Workload):
     async def set_up(self):
         self._operations, self._callbacks = [], {}
-        self._is_unreliable = self.town.world.plan.seed % 200 >= 100
-        self._attempted, self._sending, self._last_fates = set(), asyncio.Lock(), []
+        self._fates = [*FIRST_ATTEMPTS] if self.town.world.plan.seed % 200 >= 100 else []
+        self._attempted, self._sending = set(), asyncio.Lock()
         self._shop = {"kind": "paybill", "number": self.town.paybill.number}
         key = {
             "key_id": CREDENTIAL["key_id"], "business": "shop", "holder": "holder",
@@ -92,10 +93,10 @@ class BusinessPayments(Workload):
                     await self._deliver(parcel)
 
     async def _deliver(self, parcel):
-        town, event, fate = self.town, parcel.event, self._last_fates.pop() if self._last_fates else "acknowledged"
-        if self._is_unreliable and event.id not in self._attempted:
+        town, event, fate = self.town, parcel.event, "acknowledged"
+        if self._fates and event.id not in self._attempted:
             self._attempted.add(event.id)
-            fate = town.world.rng("callback", event.id).choice([*FIRST_ATTEMPTS])
+            fate = town.world.rng("callback", event.id).choice(self._fates)
             town.count(f"callback {fate}")
         delay_s, statuses = FIRST_ATTEMPTS[fate]
         if 200 in statuses:
@@ -107,11 +108,13 @@ class BusinessPayments(Workload):
             await town.ask("ReportAttempts", API, reports=[{"ticket": parcel.ticket, "attempt": attempt}])
 
     async def finish(self):
-        """Lose one last callback. No new leader will repeat it, so its lease must expire."""
-        if self._is_unreliable:
+        """Lose the callbacks of one last second. No new leader will repeat them, so their leases must expire."""
+        if self._fates:
             async with self._sending:
-                self._is_unreliable, self._last_fates = False, ["lost with its edge"]
+                self._fates = ["lost with its edge"]
             await self.do_pay_out(self.town.world.rng("last callback"))
+            await asyncio.sleep(1)
+            self._fates = []
 
     async def check(self):
         town = self.town
