@@ -33,7 +33,7 @@ def mark(items):
         if item.nodeid.startswith(ONLY_COMPUTE):
             item.add_marker(pytest.mark.unhurried)
         if item.get_closest_marker("unhurried"):  # It may get almost no processor until the other lanes have ended.
-            item.add_marker(pytest.mark.timeout(7_200), append=False)
+            item.add_marker(pytest.mark.timeout(3_600), append=False)
 
 
 def sort(items):
