@@ -22,8 +22,7 @@ from cluster.chaos.history import Activity, History, numbers_of
 from cluster.chaos.report import ChaosReport
 from cluster.chaos.saved_run import SavedRun
 from cluster.chaos.scenarios import HARMLESS, SOAK, FaultPlan, inject_faults
-from cluster.chaos.soak.scenario import Soak
-from cluster.chaos.soak.traffic import PHONES
+from cluster.chaos.soak.scenario import PHONES, Soak
 from cluster.chaos.testbed import ChaosTestbed
 from cluster.chaos.traffic import THINK_S, Preload, Traffic
 from cluster.clients import operator_client
@@ -103,7 +102,7 @@ class _ChaosRun:
             self._people = customers.CustomerTraffic(self._layout, client)
             self._trader = trade.Trader(client, report.seed)
             comparison = observe.StateComparison(self._layout, self._caller)
-            load = [traffic, self._people, self._trader, comparison, *([soak.start(client)] if soak else [])]
+            load = [traffic, self._people, self._trader, comparison, *(soak.start(client) if soak else [])]
             running = asyncio.create_task(self._run_load(load))
             try:
                 marks_ns = await self._inject_faults(traffic)

@@ -23,9 +23,10 @@ import psutil
 from cluster.chaos.checker.payments import MOVES, PaymentEvent, State
 from cluster.chaos.cluster_under_test import RECOVERY_WAIT_S, ClusterUnderTest, NotRecoveredError
 from cluster.chaos.faults.kinds import Fault
+from cluster.chaos.history import Activity
 from cluster.chaos.observe import read_holdings, read_reserved
 from cluster.chaos.report import ChaosReport
-from cluster.chaos.soak import evidence, traffic
+from cluster.chaos.soak import evidence, journeys, traffic
 from cluster.harness.customers import create_alike, customer
 from cluster.harness.probes import Monitor, memory_bytes, metric_values, metrics_page, wait_for
 from cluster.operations import inspection
@@ -47,6 +48,7 @@ from kibubu_shared.admin.layout import (
 from kibubu_shared.admin.nodes import processes
 from kibubu_shared.admin.nodes.health import listens
 
+PHONES = (*traffic.PHONES, *journeys.SAVERS, *journeys.BORROWERS)
 SAMPLE_EVERY_S = 2.0
 JUDGED_FROM_S = 1_200  # In a shorter run, the caches are still filling.
 MEMORY, OPEN_FILES, UNUSED_SPACE = "memory in MiB", "open files", "unused ledger space in MiB"
@@ -143,10 +145,11 @@ class Soak:
         self._day = clock_of(CURRENCY).day_number(time.time_ns())
         self._first_day = self._day + 2  # The local day may end while the orders are created.
         traffic.create_standing_orders(caller, self._first_day)
+        self._journeys = journeys.Journeys(self._layout, caller)
 
-    def start(self, client: Client) -> traffic.BusinessTraffic:
+    def start(self, client: Client) -> list[Activity]:
         self._traffic = traffic.BusinessTraffic(self._layout, client, self._numbers)
-        return self._traffic
+        return [self._traffic, self._journeys]
 
     def steps(self, cluster: ClusterUnderTest) -> Iterator[Fault]:
         """Yield the steps in random order until the time is up. Each kind of step comes at least once."""
@@ -154,15 +157,16 @@ class Soak:
         pause_s, upkeep = min(self._seconds / STEPS_MIN, PAUSE_S_MAX), [self._next_day, self._back_up, self._verify]
         is_first_round = True
         with self._monitor:
-            while is_first_round or self._elapsed() < 1:
-                targets = [*NODE_IDS, *SERVICES] if self._elapsed() < 1 / 3 else [*NODE_IDS[1:]]
-                steps = [*map(_killing, targets), *upkeep, *[self._next_day] * is_first_round]
+            yield _as_fault(self._next_day)  # The journeys begin in the morning, so that no real midnight meets them.
+            while is_first_round or (self._elapsed() < 1 and not self._journeys.problems):
+                targets = [*NODE_IDS, *SERVICES] if is_first_round or self._elapsed() < 1 / 3 else [*NODE_IDS[1:]]
+                steps = [*map(_killing, targets), *upkeep]
                 names = dict(zip(steps, targets, strict=False))
                 for step in cluster.random.sample(steps, len(steps)):
                     is_spared = names.get(step) in (SURVIVOR, *SERVICES) and self._elapsed() >= 1 / 3
                     if is_first_round or (self._elapsed() < 1 and not is_spared):
                         cluster.hold(cluster.random.uniform(0, 2 * pause_s))
-                        yield Fault("soak", "", (), step, in_mix=False, is_canary=False)
+                        yield _as_fault(step)
                 is_first_round = False
 
     def _elapsed(self) -> float:
@@ -175,7 +179,8 @@ class Soak:
         self._day += 1
         target = cluster.leader()
         target = NODE_IDS[1] if target == SURVIVOR and self._elapsed() >= 1 / 3 else target
-        with cluster.strike("next-day", target):
+        with self._journeys.same_day, cluster.strike("next-day", target):
+            self._journeys.day = self._day
             offset_ns = self._day * DAY_NS - clock_of(CURRENCY).offset_s * 10**9 + PAY_HOUR_NS - time.time_ns()
             for shim in cluster.shims.values():
                 shim.control.clock_offset_ns = max(offset_ns, shim.control.clock_offset_ns)
@@ -228,6 +233,7 @@ class Soak:
         kills = Counter(one.target for one in report.events if one.fault.endswith(("-killed", "next-day")))
         report.problems += [
             *self._problems,
+            *self._journeys.problems,
             *check_restarts(self._monitor.pids, kills),
             *evidence.check_payouts(sent.payouts, own, payees),
             *evidence.check_bills(sent.bills, own, sent.orders.values()),
@@ -239,7 +245,8 @@ class Soak:
         report.soak = dict(Counter(f"payouts {one.status}" for one in sent.payouts))
         report.soak |= Counter(f"bills {_ending(states.get(one.payment_id))}" for one in sent.bills)
         report.soak["standing orders paid"] = sum(one.state in MOVES and one.payer in payers for one in own)
-        for kind in ("payouts completed", "bills paid", "standing orders paid"):
+        report.soak |= self._journeys.done
+        for kind in ("payouts completed", "bills paid", "standing orders paid", "savings"):
             if not report.soak.get(kind):
                 report.problems.append(f"the run proves nothing about one kind of traffic: it had no {kind}")
         levels = self._monitor.levels(self._start_s)
@@ -248,6 +255,10 @@ class Soak:
             report.problems += [f"does not level off: {one}" for one in levels if one.keeps_growing]
         else:
             report.levels.append(f"these levels are not judged, because the run is shorter than {JUDGED_FROM_S:,} s")
+
+
+def _as_fault(step: Callable[[ClusterUnderTest], None]) -> Fault:
+    return Fault("soak", "", (), step, in_mix=False, is_canary=False)
 
 
 def _killing(name: str) -> Callable[[ClusterUnderTest], None]:

@@ -25,6 +25,7 @@ def test_nothing_is_lost_or_doubled_when_everything_runs_at_once(tmp_path) -> No
     assert {event.fault for event in report.events} == {*killed, "next-day", "backup", "verify"}
     assert report.soak["standing orders paid"] >= len(STANDING_PAYERS)
     assert min(report.soak[kind] for kind in ("payouts completed", "bills paid", "bills returned")) > 0
+    assert min(report.soak[kind] for kind in ("savings", "overdrafts", "fraud reports", "float movements")) > 0
     assert min(report.payments["ussd moved"], report.payments["api moved"]) > 0
     for resource in (MEMORY, OPEN_FILES, UNUSED_SPACE):
         assert any(line.startswith(f"n1, {resource}") for line in report.levels)
