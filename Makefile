@@ -18,7 +18,7 @@ PYTEST ?=
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup up down test test-long lint check bench chaos docs pictures proto lock wheels packages kernels clean
+.PHONY: help setup up down test test-long lint check bench chaos docs pictures proto lock precompiled wheels packages kernels clean
 
 help:  ## list these targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 12
@@ -28,7 +28,7 @@ setup: $(STAMP)  ## install every extra and the development tools, pinned and ha
 # uv is several times as fast as pip. If it fails, for example because only pip has the index's login, pip is used.
 $(UP_STAMP): requirements.lock pyproject.toml
 	@test -n "$(PYTHON)" || { echo "Kibubu needs Python 3.11 to 3.14 with venv; name it: make PYTHON=/path/to/python3"; exit 1; }
-	test -x $(PY) || $(PYTHON) -m venv $(VENV)
+	test -x $(PY) || $(PYTHON) deploy/packaging/quick_venv.py $(VENV)
 	sed -n '/^uv==/,/[^\\]$$/p' requirements.lock > $(VENV)/uv.txt
 	$(PIP) --require-hashes -r $(VENV)/uv.txt
 	$(UV_INSTALL) --require-hashes -c requirements.lock -r pyproject.toml \
@@ -41,6 +41,7 @@ $(STAMP): $(UP_STAMP)
 	@touch $@
 
 up: $(UP_STAMP)  ## start three nodes, the fraud sidecar, the edges and Prometheus; print what to try
+	-@$(PY) deploy/packaging/precompiled.py unpack
 	$(KIBUBU) up
 
 down: $(UP_STAMP)  ## stop the local cluster
@@ -96,6 +97,9 @@ lock:  ## regenerate requirements.lock, for every Python from 3.11 on
 	@test -x $(VENV)/bin/uv || $(MAKE) setup
 	$(VENV)/bin/uv pip compile --quiet --generate-hashes --universal --python-version 3.11 --extra dev --no-header \
 		--no-emit-index-url pyproject.toml -o requirements.lock
+
+precompiled: $(UP_STAMP)  ## regenerate this Python's compiled kernels, in deploy/packaging/kernels
+	$(PY) deploy/packaging/precompiled.py pack
 
 wheels: setup  ## build kibubu, kibubu-host and kibubu-client as wheel and sdist, in dist/
 	rm -rf build/kernels && $(PY) -m cluster.kernels build/kernels
