@@ -135,6 +135,7 @@ ACTIONS = {
     "wrong_second_factor": N_("failed two-factor authentication"),
     "changed_password": N_("changed the password"),
     "added_passkey": N_("added a passkey"),
+    "removed_passkeys": N_("removed passkeys"),
     "searched": N_("searched"),
     "looked": N_("viewed"),
     "downloaded": N_("downloaded"),

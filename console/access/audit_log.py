@@ -46,7 +46,10 @@ ERASED = "erased"  # the action of an entry whose detail lists the entries that 
 _OF_ACCOUNT = re.compile(r"/accounts/([0-9]{1,18})(?:/|$)")
 _STALLED_S = 10  # every page of every console waits for the log's lock, so a stalled console loses it early
 _INTEGER_MAX = (1 << 63) - 1
-_OF_LOGINS = ("logged_in", "logged_out", "wrong_password", "wrong_second_factor", "changed_password", "added_passkey")
+_OF_LOGINS = (
+    "logged_in", "logged_out", "wrong_password", "wrong_second_factor", "changed_password", "added_passkey",
+    "removed_passkeys",
+)  # fmt: skip
 _details = trail_details.c
 _log = logging.getLogger("kibubu.console")
 Entry = dict[str, Any]  # by the columns of `trail`; an erased detail is empty

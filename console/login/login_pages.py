@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hmac
 import threading
+import unicodedata
 
 import pyotp
 import segno
@@ -26,6 +27,9 @@ from kibubu_shared.admin.access import console_users
 
 _YEAR_S = 365 * 86_400
 _DIFFERENT_LETTERS_MIN = 5
+_PASSWORD_SCORE_MIN = 3  # zxcvbn's score for more than 10**8 guesses
+_SCORED_CHARACTERS_MAX = 32  # zxcvbn can take seconds for a longer password
+_UNLOCK_CODE_BYTES = 10  # too many to guess, so wrong codes need no limit
 # Each password waits for Argon2 in one of the 40 threads that all pages share.
 PASSWORDS_AT_ONCE_MAX, OWN_BROWSER_PASSWORDS_AT_ONCE_MAX = 16, 8
 _PLACES = threading.BoundedSemaphore(PASSWORDS_AT_ONCE_MAX)
@@ -47,7 +51,7 @@ def _log_in(ctx: RequestContext) -> Response:
         return _by_token(ctx, "".join(ctx.text("token").split()))  # an invitation may come in two halves
     member, password = ctx.parts.roster.named(ctx.text("name").lower()), ctx.form.get("password", "")
     mark = ctx.parts.factors.device_mark(member) if member is not None else ""
-    is_own_browser = member is not None and _is_own_browser(ctx, member, mark)
+    is_own_browser = member is not None and (_is_own_browser(ctx, member, mark) or _has_unlock_code(ctx, mark))
     places = _OWN_BROWSER_PLACES if is_own_browser else _PLACES
     if not places.acquire(blocking=False):
         raise RefusedError(_WRONG, status=429)
@@ -77,6 +81,16 @@ def _is_own_browser(ctx: RequestContext, member: Member, mark: str) -> bool:
     Such a browser is counted separately at every limit, so that a stranger cannot lock the user out of it.
     """
     return hmac.compare_digest(ctx.request.cookies.get(f"kibubu_device_{member.name}", "").encode(), mark.encode())
+
+
+def _unlock_code(mark: str) -> str:
+    """Return the code with which a new browser shares the password attempts of the user's own browsers."""
+    return bytes.fromhex(mark)[:_UNLOCK_CODE_BYTES].hex(" ", 2)
+
+
+def _has_unlock_code(ctx: RequestContext, mark: str) -> bool:
+    typed, right = ("".join(code.lower().split()).encode() for code in (ctx.text("unlock_code"), _unlock_code(mark)))
+    return hmac.compare_digest(typed, right)
 
 
 def _check_password(ctx: RequestContext, member: Member | None, password: str, where: str) -> Secrets | None:
@@ -153,12 +167,23 @@ def _second_form(ctx: RequestContext) -> Response:
 @pages.post("/login/second", ANYBODY, back=_second_form)
 def _second(ctx: RequestContext) -> Response:
     held, member, factors = _unfinished(ctx, is_invited=False), ctx.login.member, ctx.parts.factors
-    is_own_browser = _is_own_browser(ctx, member, factors.device_mark(member))
+    _check_second_factor(ctx, held, is_own_browser=_is_own_browser(ctx, member, factors.device_mark(member)))
+    with ctx.parts.records.transaction("logins"):
+        if ctx.parts.logins.find(ctx.login.session) is None:  # a new password has ended it during this request
+            raise RefusedError(_TIMED_OUT, status=403)
+        return finish(ctx, member, held)
+
+
+def _check_second_factor(ctx: RequestContext, held: Secrets, *, is_own_browser: bool) -> bytes | None:
+    """Check the form's passkey or TOTP code, and return the ID of the passkey, if any. Raises RefusedError."""
+    member, factors = ctx.login.member, ctx.parts.factors
+    passkey_id: bytes | None = None
     where = "second factor in own browser" if is_own_browser else "second factor"
     if not ctx.parts.tries.take(member.name, where):
         raise RefusedError(N_("Too many attempts. Try again in 15 minutes."), status=429)
     if ctx.form.get("passkey"):
-        is_right, refusal = passkeys.is_shown(ctx), RefusedError(N_("This passkey was not accepted."), status=401)
+        passkey_id = passkeys.verified_id(ctx)
+        is_right, refusal = passkey_id is not None, RefusedError(N_("This passkey was not accepted."), status=401)
     else:
         is_right = factors.use_step(member, factors.step_of(held.code_secret, ctx.text("code")))
         refusal = RefusedError(N_("This code is wrong or has already been used."), field="code", status=401)
@@ -166,10 +191,7 @@ def _second(ctx: RequestContext) -> Response:
         ctx.record("wrong_second_factor")
         raise refusal
     ctx.parts.tries.was_right(member.name, where)
-    with ctx.parts.records.transaction("logins"):
-        if ctx.parts.logins.find(ctx.login.session) is None:  # a new password has ended it during this request
-            raise RefusedError(_TIMED_OUT, status=403)
-        return finish(ctx, member, held)
+    return passkey_id
 
 
 @pages.get("/welcome", ANYBODY)
@@ -207,14 +229,23 @@ def new_password(ctx: RequestContext) -> str:
         raise RefusedError(
             N_("A password must have {low} to {high} characters."), field="new_password", low=low, high=high
         )
-    rest, brand = password.lower(), current_operator().brand.lower()
-    for guessable in (brand, brand.replace(" ", ""), "kibubu", "password", ctx.login.name):
-        rest = rest.replace(guessable, "")
-    if len(set(rest)) < _DIFFERENT_LETTERS_MIN or rest in "01234567890123456789 qwertyuiopasdfghjkl abcdefghijklmnop":
+    if _is_guessable(password, ctx.login.name):
         raise RefusedError(N_("This password is too easy to guess."), field="new_password")
     if password != ctx.form.get("again"):
         raise RefusedError(N_("The passwords do not match."), field="again")
     return password
+
+
+def _is_guessable(password: str, name: str) -> bool:
+    from zxcvbn import zxcvbn  # loads its word lists
+
+    password, brand = unicodedata.normalize("NFKC", password), current_operator().brand.lower()
+    rest, known_words = password.lower(), [brand, brand.replace(" ", ""), "kibubu", "password", name]
+    for word in known_words:
+        rest = rest.replace(word, "")
+    score: int = zxcvbn(password[:_SCORED_CHARACTERS_MAX], known_words)["score"]
+    is_sequence = rest in "01234567890123456789 qwertyuiopasdfghjkl abcdefghijklmnop"
+    return score < _PASSWORD_SCORE_MIN or len(set(rest)) < _DIFFERENT_LETTERS_MIN or is_sequence
 
 
 @pages.post("/logout", (*EVERYBODY, BY_TOKEN))
@@ -247,8 +278,7 @@ def _me(ctx: RequestContext) -> Response:
 def _change_password(ctx: RequestContext) -> Response:
     password = new_password(ctx)
     ctx.parts.factors.change_password(ctx.login.member, _check_password_again(ctx, "password"), password)
-    ctx.parts.logins.end_others(ctx.login)
-    ctx.request.session["login"] = ctx.login.session
+    _end_other_sessions(ctx)
     ctx.record("changed_password")
     return with_device_mark(ctx, ctx.done("/me", N_("Your password was changed.")))
 
@@ -259,6 +289,33 @@ def _add_passkey(ctx: RequestContext) -> Response:
     passkeys.keep(ctx, passkeys.made(ctx))
     ctx.record("added_passkey")
     return ctx.done("/me", N_("The passkey was added."))
+
+
+@pages.get("/me/passkey/remove", EVERYBODY)
+def _removal_form(ctx: RequestContext) -> Response:
+    return ctx.page("access/remove_passkeys.html", passkey=passkeys.options_to_show(ctx))
+
+
+@pages.post("/me/passkey/remove", EVERYBODY, back=_removal_form)
+def _remove_passkeys(ctx: RequestContext) -> Response:
+    """Remove every passkey but the one that confirms the form, so that the user keeps a factor that works."""
+    held = _check_password_again(ctx, "password")
+    passkeys.remove_others(ctx, _check_second_factor(ctx, held, is_own_browser=True))
+    _end_other_sessions(ctx)
+    ctx.record("removed_passkeys")
+    return ctx.done("/me", N_("Your other passkeys were removed."))
+
+
+@pages.post("/me/unlock-code", EVERYBODY, back=_me)
+def _show_unlock_code(ctx: RequestContext) -> Response:
+    mark = ctx.parts.factors.device_mark(ctx.login.member)  # first, or an old password could get a new password's code
+    _check_password_again(ctx, "unlock_proof")
+    return ctx.done("/me", N_("Unlock code"), secret=_unlock_code(mark))
+
+
+def _end_other_sessions(ctx: RequestContext) -> None:
+    ctx.parts.logins.end_others(ctx.login)
+    ctx.request.session["login"] = ctx.login.session
 
 
 def _check_password_again(ctx: RequestContext, field: str) -> Secrets:

@@ -76,7 +76,17 @@ def keep(ctx: RequestContext, passkey: VerifiedRegistration) -> None:
             raise RefusedError(N_("This passkey was not accepted."))
 
 
-def is_shown(ctx: RequestContext) -> bool:
+def remove_others(ctx: RequestContext, kept_id: bytes | None) -> None:
+    """Remove the user's passkeys except `kept_id`, or all of them for None."""
+    with ctx.parts.records.transaction("factors") as db:
+        ids = {row["id"] for row in own(ctx)}
+        if kept_id is not None and kept_id not in ids:  # another session has just removed it
+            raise RefusedError(N_("This passkey was not accepted."))
+        db.execute(passkeys.delete().where(passkeys.c.id.in_(ids - {kept_id})))
+
+
+def verified_id(ctx: RequestContext) -> bytes | None:
+    """Return the ID of the user's passkey that signed the session's challenge, or None."""
     challenge = ctx.parts.logins.take_challenge(ctx.login)
     try:
         shown = helpers.parse_authentication_credential_json(ctx.form["passkey"])
@@ -87,9 +97,9 @@ def is_shown(ctx: RequestContext) -> bool:
             credential_current_sign_count=row["uses"],
         )  # fmt: skip
     except _UNREADABLE:
-        return False
+        return None
     ctx.parts.records.write(passkeys.update().where(passkeys.c.id == row["id"]).values(uses=verified.new_sign_count))
-    return True
+    return shown.raw_id
 
 
 def origin_of(ctx: RequestContext) -> str:

@@ -25,7 +25,7 @@ _EDGE = (
 _CONSOLE = (
     *_HTTP_SERVER, "starlette", "jinja2", "itsdangerous", "python-multipart", "argon2-cffi", "pyotp", "segno",
     "webauthn", "authlib", "httpx2", "mt-940", "sqlalchemy", "alembic", "psycopg", "rapidfuzz", "anyascii",
-    "xmlschema",
+    "xmlschema", "zxcvbn",
 )  # fmt: skip
 _FRAUD = (*_KERNELS, *_CONSOLE, "grpcio-reflection")  # This extra used to include the analysts' page, now the console.
 LIBRARIES = {

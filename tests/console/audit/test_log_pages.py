@@ -17,7 +17,7 @@ from tests.console.conftest import database_table
 from tests.console.fraud.test_reports import CASE, protect, report
 
 DAY_NS = 86_400 * 10**9
-OWN_LOGIN = {"/logout", "/me/password", "/me/passkey"}
+OWN_LOGIN = {"/logout", "/me/password", "/me/passkey", "/me/passkey/remove", "/me/unlock-code"}
 OF_LOGINS = {"trail", "trail_details", "logins"}  # these record that the auditor was here
 
 

@@ -60,8 +60,24 @@ def test_a_password_that_breaks_a_rule_is_refused_and_the_invitation_stays(serve
     assert "The passwords do not match" in amina.choose(again=PASSWORD + " ")
     assert PASSWORD not in amina.client.last.text
     assert not is_inside(amina.client)
-    amina.choose("vwxyz" * 3)
+    amina.choose()
     assert is_inside(amina.client)
+
+
+def test_common_passwords_and_their_variants_are_refused(served, invite):
+    amina, full_width = invite(served), "".join(chr(ord(letter) + 0xFEE0) for letter in "iloveyou1234")
+    amina.open_invitation()
+    for easy in ("1qaz2wsx3edc", "iloveyou1234", full_width, "P@ssw0rd2019", "Manchester123", "football" * 25):
+        assert "too easy to guess" in amina.choose(easy), easy
+
+
+def test_a_common_password_that_was_chosen_earlier_still_works(served, invite, monkeypatch):
+    amina = invite(served)
+    amina.open_invitation()
+    with monkeypatch.context() as earlier:
+        earlier.setattr(login_pages, "_PASSWORD_SCORE_MIN", 0)
+        amina.choose("iloveyou1234")
+    assert is_inside(amina.log_in("iloveyou1234"))
 
 
 @pytest.mark.parametrize(("steps", "is_good"), [(-2, False), (-1, True), (0, True), (1, True), (2, False)])

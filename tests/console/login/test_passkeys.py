@@ -12,8 +12,9 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from webauthn.helpers import bytes_to_base64url as encoded
 
-from console.limits import PASSKEYS_MAX
-from tests.console.access.invited import PASSWORD, is_inside
+from console.limits import PASSKEYS_MAX, WRONG_TRIES_MAX
+from console.login import passkeys
+from tests.console.access.invited import PASSWORD, actions, is_inside
 from tests.console.conftest import database_table
 
 URL, REFUSED = "http://localhost:7171", "This passkey was not accepted"
@@ -107,6 +108,56 @@ def test_more_passkeys_need_the_password_and_have_a_limit(amina):
     for count in range(2, PASSKEYS_MAX + 1):
         assert f"Passkeys: {count}" in add()
     assert f"You already have {PASSKEYS_MAX} passkeys" in add()
+
+
+def added_by(person):
+    person.client.get("/me")
+    person.client.post("/me/passkey", proof=PASSWORD, passkey=(key := Authenticator()).make(person.client))
+    return key
+
+
+def logged_in_with(key, person):
+    client = person.give_password()
+    client.post("/login/second", passkey=key.show(client))
+    return client
+
+
+def remove(client, kept=None, password=PASSWORD, code=""):
+    client.get("/me/passkey/remove")
+    return client.post("/me/passkey/remove", password=password, code=code, passkey=kept.show(client) if kept else "")
+
+
+def test_a_passkey_removes_the_others_and_ends_their_sessions(served, amina, key):
+    kept, thief = added_by(amina), logged_in_with(key, amina)
+    assert "Wrong password" in remove(amina.client, kept, "wrong")
+    assert REFUSED in remove(amina.client, Authenticator())
+    assert "This code is wrong" in remove(amina.client, code=amina.code(1))  # she has no authenticator app
+    assert is_inside(thief)
+    assert "Passkeys: 1" in remove(amina.client, kept)
+    assert actions(served)[-1] == "removed_passkeys"
+    clients = (thief, logged_in_with(key, amina), logged_in_with(kept, amina))
+    assert [is_inside(one) for one in clients] == [False, False, True]
+
+
+def test_a_code_removes_all_own_passkeys_and_wrong_codes_are_limited(served, invite, amina):
+    added_by(baraka := invite(served, "baraka", url=URL).begin())
+    assert "Passkeys: 0" in remove(baraka.client, code=baraka.code())
+    assert "Passkeys: 1" in amina.client.get("/me")
+    for _ in range(WRONG_TRIES_MAX):
+        remove(baraka.client, code=baraka.wrong_code())
+    assert "Too many attempts" in remove(baraka.client, code=baraka.code(1))
+
+
+def test_two_removals_at_once_leave_a_passkey(amina, key, monkeypatch):
+    other, real = added_by(amina), passkeys.remove_others
+
+    def overtaken(ctx, kept_id):
+        real(ctx, other.id)
+        real(ctx, kept_id)
+
+    monkeypatch.setattr(passkeys, "remove_others", overtaken)
+    assert REFUSED in remove(amina.client, key)
+    assert is_inside(logged_in_with(other, amina))
 
 
 def test_an_address_is_offered_no_passkey(served, invite):

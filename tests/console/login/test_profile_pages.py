@@ -1,8 +1,12 @@
-"""Changing one's password, and who may read the trail."""
+"""Changing one's password, the unlock code, and who may read the trail."""
+
+import re
+import threading
 
 import pytest
 
 from console.limits import LOGIN_S, WRONG_TRIES_MAX
+from console.login import login_pages
 from kibubu_shared.admin.access import console_users
 from tests.console.access.invited import PASSWORD, actions, is_inside
 
@@ -71,6 +75,42 @@ def test_guessing_at_a_desk_left_alone_is_stopped_and_recorded(served, invite):
     assert "too many attempts" in change(amina.client)
     assert actions(served) == ["logged_in", *["wrong_password"] * WRONG_TRIES_MAX]
     assert is_inside(amina.log_in())
+
+
+def unlock_code(person, password=PASSWORD):
+    found = re.search(r"([0-9a-f]{4} ){4}[0-9a-f]{4}", person.client.post("/me/unlock-code", unlock_proof=password))
+    return found and found[0]
+
+
+def unlocks(client, code, password=PASSWORD):
+    client.post("/login", name="amina", password=password, unlock_code=code)
+    return client.last.url.path == "/login/second"
+
+
+def test_the_unlock_code_admits_a_new_browser_that_a_stranger_has_blocked(served, invite, monkeypatch):
+    amina, baraka = invite(served).begin(), invite(served, "baraka").begin()
+    for _ in range(WRONG_TRIES_MAX):
+        amina.give_password("wrong")
+    client, code = amina.browser(), unlock_code(amina)
+    for wrong in ("", code[:-1], "\N{SNOWMAN}", unlock_code(baraka)):
+        assert not unlocks(client, wrong)
+    assert 'name="unlock_code"' in client.last.text
+    monkeypatch.setattr(login_pages, "_PLACES", threading.Semaphore(0))  # a flood of passwords too
+    assert unlocks(client, code.upper().replace(" ", ""))
+    assert not is_inside(client)
+    client.post("/login/second", code=amina.code())
+    assert is_inside(client)
+    change(amina.client)
+    assert unlock_code(amina) is None
+    assert [unlocks(amina.browser(), one, NEW) for one in (code, unlock_code(amina, NEW))] == [False, True]
+
+
+def test_the_unlock_code_adds_no_attempts_to_those_of_the_own_browser(served, invite):
+    amina = invite(served).begin()
+    code = unlock_code(amina)
+    for _ in range(WRONG_TRIES_MAX):
+        assert not unlocks(amina.browser(), code, "wrong")
+    assert (unlocks(amina.browser(), code), unlocks(amina.client, "")) == (False, False)
 
 
 def test_operations_alone_reads_the_trail(served, invite):

@@ -15,7 +15,7 @@ from console.database.transfer import export_file
 from kibubu_shared.admin.vocabulary import CONSOLE_ROLES
 
 OTHER_ROLES = [role for role in CONSOLE_ROLES if role != "compliance"]
-OWN_LOGIN = {"/logout", "/me/password", "/me/passkey"}
+OWN_LOGIN = {"/logout", "/me/password", "/me/passkey", "/me/passkey/remove", "/me/unlock-code"}
 EXPORTS = ["/trail?as=csv", "/decisions?as=csv", "/transactions?as=csv", "/search?q=Zawadi", "/trail?person=halima"]
 
 
