@@ -1,6 +1,7 @@
 """Takes the soak's customers through the products that its other traffic omits, and checks each step's money.
 
-Each call is retried until it is answered. A step that is lost or applied twice leaves a wrong balance.
+Each call is retried until it is answered. A step that is lost or applied twice leaves a wrong wallet balance or debt.
+Interest is not checked.
 """
 
 from __future__ import annotations
@@ -40,14 +41,14 @@ from kibubu_shared.admin.ids import new_id
 from kibubu_shared.admin.layout import API, CURRENCY, EDGE, OPERATOR, Layout
 from kibubu_shared.admin.vocabulary import AccountKind
 
-SAVERS, BORROWERS = ([f"25474{group}{number:06}" for number in range(1, 21)] for group in (8, 9))
+SAVERS, BORROWERS = [f"254748{number:06}" for number in range(1, 21)], ["254749000001", "254749000002"]
 AGENT, TILL, APPROVER = "29001", "290001", "soak-approver"
 OPENING_MINOR, AMOUNT_MINOR = 10_000_000, 1_000  # The demo charges no fee for this amount.
 BORROWED_MINOR, ACCESS_FEE_MINOR, DAILY_FEE_MINOR = 160_000, 1_600, 2_400  # from cluster/samples/overdraft.toml
 THINK_S = 0.5
 _CREDENTIAL = {"key_id": sandbox.KEY_ID, "secret": sandbox.SECRET}
 _PRICE = {"amount_minor": AMOUNT_MINOR, "currency": CURRENCY}
-# Only reports are on, because the checker of the other traffic has no model of waits.
+# This enables only fraud reports, because the checker of the other traffic has no model of the other controls.
 _PROTECTION = (
     f'currency = "{CURRENCY}"\neffective = 2020-01-01T00:00:00Z\nwait_h = 0\ncooling_days = 0\nreporters_min = 0\n'
     "id_check_risk_minor = 0\nid_check_from_minor = 0\nwarns_of_scams = false\n"
@@ -75,7 +76,7 @@ class Holder:
         return {"request_id": new_id(), "msisdn": self.phone, "currency": CURRENCY, "pin": DEMO_PIN}
 
 
-class Journeys(Activity):
+class ProductJourneys(Activity):
     """Runs one journey at a time, once `day` is set. Hold `same_day` while changing the clock and `day`."""
 
     def __init__(self, layout: Layout, caller: Caller) -> None:
@@ -115,6 +116,8 @@ class Journeys(Activity):
                     await asyncio.to_thread(self._take, journey)
                     self.done[name] += 1
                     await self.pause(THINK_S)
+                name = "all balances"
+                await asyncio.to_thread(self._check_balances)
                 self._round += 1
         except (KibubuError, WrongResultError) as error:
             self.problems.append(f"{name}, round {self._round}: {error}")
@@ -136,13 +139,17 @@ class Journeys(Activity):
         if not wait_for(lambda: read() == wanted, RECOVERY_WAIT_S):
             raise WrongResultError(f"{what} is {read()} instead of {wanted}, after the response: {response}")
 
-    def _gains(self, one: Holder, minor: int) -> None:
+    def _expect_change(self, one: Holder, minor: int) -> None:
+        def available_minor() -> int:
+            return sum(found.available_minor for found in read_accounts(self._callers[OPERATOR], [one.account]))
+
         one.available_minor += minor
-        self._expect(
-            f"the available money of {one.phone}",
-            lambda: next(read_accounts(self._callers[OPERATOR], [one.account])).available_minor,
-            one.available_minor,
-        )
+        self._expect(f"the available money of {one.phone}", available_minor, one.available_minor)
+
+    def _check_balances(self) -> None:
+        """Find a step that was repeated after its own check."""
+        for one in (*self._savers, *self._borrowers, self._agent):
+            self._expect_change(one, 0)
 
     def _pay(self, payer_msisdn: str, kind: str, **fields: Any) -> bytes:
         payment_id = new_id()
@@ -173,10 +180,10 @@ class Journeys(Activity):
             lock = {"action": "SAVINGS_ACTION_START_LOCK", "lock_days": 30, "target_minor": OPENING_MINOR}
             self._ask(EDGE, savings_pb2.ManageSavingsRequest, **lock, **one.signed())
             self._pay(one.phone, "LOCK_SAVINGS", amount_minor=OPENING_MINOR // 10)
-            self._gains(one, -OPENING_MINOR // 10)
+            self._expect_change(one, -OPENING_MINOR // 10)
         for kind, minor in (("SAVE", -2 * AMOUNT_MINOR), ("WITHDRAW_SAVINGS", AMOUNT_MINOR)):
             self._pay(one.phone, kind, amount_minor=abs(minor))
-            self._gains(one, minor)
+            self._expect_change(one, minor)
 
     def _borrow(self, one: Holder) -> None:
         """Repay the last debt with its daily fees, and borrow again."""
@@ -191,12 +198,13 @@ class Journeys(Activity):
             self._expect(what, owed_minor, debt_minor)
             self._submit(pay=_PRICE | {"payee": one.party, "amount_minor": debt_minor})
             self._expect(what, owed_minor, 0)
+            self.done["debts repaid after a night" if self.day > one.borrowed_day else "debts repaid"] += 1
         else:
             self._ask(EDGE, overdraft_pb2.ManageOverdraftRequest, action="ACTION_OPT_IN", **one.signed())
         most = {"borrow_max_minor": BORROWED_MINOR, "borrow_fee_max_minor": ACCESS_FEE_MINOR}
         self._pay(one.phone, "PAY_TILL", payee=TILL, amount_minor=BORROWED_MINOR, **most)
         self._expect(what, owed_minor, new_debt_minor)
-        self._gains(one, 0)
+        self._expect_change(one, 0)
         one.borrowed_day = self.day
 
     def _collect(self, one: Holder) -> None:
@@ -207,7 +215,7 @@ class Journeys(Activity):
         for consent in listed:
             self._ask(EDGE, consents_pb2.ApproveConsentRequest, number=consent.number, **one.signed())
         self._submit(pay=_PRICE | {"consent_id": consent_id, "reference": "soak"})
-        self._gains(one, -AMOUNT_MINOR)
+        self._expect_change(one, -AMOUNT_MINOR)
         for consent in listed:
             self._ask(EDGE, consents_pb2.EndConsentRequest, number=consent.number, **own)
 
@@ -215,7 +223,7 @@ class Journeys(Activity):
         made = self._ask(API, qr_pb2.GetQrCodeRequest, credential=_CREDENTIAL, reference=f"QR{self._round}", **_PRICE)
         pay = {"payer": one.party, "payee": {"kind": "qr_code", "number": made.code}, "currency": CURRENCY}
         self._pay(one.phone, "PAY_REQUEST", original_payment_id=self._submit(pay=pay))
-        self._gains(one, -AMOUNT_MINOR)
+        self._expect_change(one, -AMOUNT_MINOR)
 
     def _pay_bill(self, one: Holder) -> None:
         def paid_minor() -> list[int]:
@@ -226,36 +234,36 @@ class Journeys(Activity):
         self._submit(present_bill=_PRICE | {"customer": one.party, "reference": reference})
         self._expect(f"the paid part of {reference}", paid_minor, [0])
         self._pay(one.phone, "PAY_BILL", payee=sandbox.PAYBILL, reference=reference)
-        self._gains(one, -AMOUNT_MINOR)
+        self._expect_change(one, -AMOUNT_MINOR)
         self._expect(f"the paid part of {reference}", paid_minor, [AMOUNT_MINOR])
 
     def _report(self, one: Holder) -> None:
         """Report a send as a scam, and have staff return it."""
         recipient = self._savers[self._savers.index(one) - 1]
         payment_id = self._pay(one.phone, "SEND_MONEY", payee=recipient.phone)
-        self._gains(one, -AMOUNT_MINOR)
+        self._expect_change(one, -AMOUNT_MINOR)
         report = {"kind": "FRAUD_KIND_SCAM", "account_number": one.account, "payment_id": payment_id}
         number = self._ask(OPERATOR, fraud_reports_pb2.ReportFraudRequest, request_id=new_id(), **report).number
-        self._gains(recipient, 0)
+        self._expect_change(recipient, 0)
         upheld = {"number": number, "state": "REPORT_STATE_UPHELD"}
         self._ask(OPERATOR, fraud_reports_pb2.DecideFraudReportRequest, request_id=new_id(), **upheld)
         payout = self._ask(OPERATOR, fraud_reports_pb2.ProposeFraudPayoutRequest, request_id=new_id(), number=number)
         self._approve(payout.proposal_id)
-        self._gains(one, AMOUNT_MINOR)
+        self._expect_change(one, AMOUNT_MINOR)
 
     def _hold(self, one: Holder) -> None:
         hold = {"account_number": one.account, "reference": f"HC {self._round}"}
         self._ask(OPERATOR, holdings_pb2.PlaceCourtHoldRequest, request_id=new_id(), amount_minor=AMOUNT_MINOR, **hold)
-        self._gains(one, -AMOUNT_MINOR)
+        self._expect_change(one, -AMOUNT_MINOR)
         release = self._ask(OPERATOR, holdings_pb2.ProposeCourtHoldEndRequest, request_id=new_id(), **hold)
         self._approve(release.proposal_id)
-        self._gains(one, AMOUNT_MINOR)
+        self._expect_change(one, AMOUNT_MINOR)
 
     def _freeze(self, one: Holder) -> None:
         for is_frozen in (True, False):
             self._ask(OPERATOR, compliance_pb2.SetLegalFreezeRequest, account_number=one.account, is_frozen=is_frozen)
             self._pay(one.phone, "PAY_TILL", payee=TILL)
-            self._gains(one, 0 if is_frozen else -AMOUNT_MINOR)
+            self._expect_change(one, 0 if is_frozen else -AMOUNT_MINOR)
 
     def _register(self, friend: Holder) -> None:
         phone = f"254744{self._round:06}"
@@ -264,11 +272,11 @@ class Journeys(Activity):
         if permit := self._ask(EDGE, customers_pb2.RegisterRequest, request_id=new_id(), **person, **own).permit:
             self._ask(EDGE, customers_pb2.SetPinRequest, request_id=new_id(), permit=permit, new_pin=DEMO_PIN, **own)
         self._pay(friend.phone, "SEND_MONEY", payee=phone)
-        self._gains(friend, -AMOUNT_MINOR)
+        self._expect_change(friend, -AMOUNT_MINOR)
         (wallet,) = look_up(self._callers[OPERATOR], [("msisdn", phone)])
-        self._gains(Holder(phone, wallet.account_number, 0), AMOUNT_MINOR)
+        self._expect_change(Holder(phone, wallet.account_number, 0), AMOUNT_MINOR)
 
     def _move_float(self, _: Holder) -> None:
         line = {"account_number": self._agent.account, "amount_minor": AMOUNT_MINOR, "reference": f"FT{self._round:06}"}
         self._approve(self._ask(OPERATOR, staff_pb2.MoveFloatRequest, transfer_id=new_id(), **line).proposal_id)
-        self._gains(self._agent, AMOUNT_MINOR)
+        self._expect_change(self._agent, AMOUNT_MINOR)

@@ -145,7 +145,7 @@ class Soak:
         self._day = clock_of(CURRENCY).day_number(time.time_ns())
         self._first_day = self._day + 2  # The local day may end while the orders are created.
         traffic.create_standing_orders(caller, self._first_day)
-        self._journeys = journeys.Journeys(self._layout, caller)
+        self._journeys = journeys.ProductJourneys(self._layout, caller)
 
     def start(self, client: Client) -> list[Activity]:
         self._traffic = traffic.BusinessTraffic(self._layout, client, self._numbers)
@@ -157,7 +157,7 @@ class Soak:
         pause_s, upkeep = min(self._seconds / STEPS_MIN, PAUSE_S_MAX), [self._next_day, self._back_up, self._verify]
         is_first_round = True
         with self._monitor:
-            yield _as_fault(self._next_day)  # The journeys begin in the morning, so that no real midnight meets them.
+            yield _as_fault(self._next_day)  # From 09:00, the date cannot change by itself during a journey.
             while is_first_round or (self._elapsed() < 1 and not self._journeys.problems):
                 targets = [*NODE_IDS, *SERVICES] if is_first_round or self._elapsed() < 1 / 3 else [*NODE_IDS[1:]]
                 steps = [*map(_killing, targets), *upkeep]
@@ -246,7 +246,7 @@ class Soak:
         report.soak |= Counter(f"bills {_ending(states.get(one.payment_id))}" for one in sent.bills)
         report.soak["standing orders paid"] = sum(one.state in MOVES and one.payer in payers for one in own)
         report.soak |= self._journeys.done
-        for kind in ("payouts completed", "bills paid", "standing orders paid", "savings"):
+        for kind in ("payouts completed", "bills paid", "standing orders paid", "savings"):  # the first journey
             if not report.soak.get(kind):
                 report.problems.append(f"the run proves nothing about one kind of traffic: it had no {kind}")
         levels = self._monitor.levels(self._start_s)
