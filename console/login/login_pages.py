@@ -29,6 +29,9 @@ _YEAR_S = 365 * 86_400
 _DIFFERENT_LETTERS_MIN = 5
 _PASSWORD_SCORE_MIN = 3  # zxcvbn's score for more than 10**8 guesses
 _SCORED_CHARACTERS_MAX = 32  # zxcvbn can take seconds for a longer password
+# zxcvbn tries every combination of the symbols that can stand for the same letter, so it gets fewer of them.
+_FEWER_SYMBOLS = str.maketrans("{[<|", "(((1")
+_SCORING = threading.Lock()  # zxcvbn keeps each call's known words in a global
 _UNLOCK_CODE_BYTES = 10  # too many to guess, so wrong codes need no limit
 # Each password waits for Argon2 in one of the 40 threads that all pages share.
 PASSWORDS_AT_ONCE_MAX, OWN_BROWSER_PASSWORDS_AT_ONCE_MAX = 16, 8
@@ -243,7 +246,8 @@ def _is_guessable(password: str, name: str) -> bool:
     rest, known_words = password.lower(), [brand, brand.replace(" ", ""), "kibubu", "password", name]
     for word in known_words:
         rest = rest.replace(word, "")
-    score: int = zxcvbn(password[:_SCORED_CHARACTERS_MAX], known_words)["score"]
+    with _SCORING:
+        score: int = zxcvbn(password[:_SCORED_CHARACTERS_MAX].translate(_FEWER_SYMBOLS), known_words)["score"]
     is_sequence = rest in "01234567890123456789 qwertyuiopasdfghjkl abcdefghijklmnop"
     return score < _PASSWORD_SCORE_MIN or len(set(rest)) < _DIFFERENT_LETTERS_MIN or is_sequence
 
@@ -303,7 +307,7 @@ def _remove_passkeys(ctx: RequestContext) -> Response:
     passkeys.remove_others(ctx, _check_second_factor(ctx, held, is_own_browser=True))
     _end_other_sessions(ctx)
     ctx.record("removed_passkeys")
-    return ctx.done("/me", N_("Your other passkeys were removed."))
+    return ctx.done("/me", N_("The passkeys were removed."))
 
 
 @pages.post("/me/unlock-code", EVERYBODY, back=_me)
