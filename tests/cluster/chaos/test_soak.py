@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
 from cluster.chaos.run import run_chaos
 from cluster.chaos.scenarios import SOAK, FaultPlan, chosen
+from cluster.chaos.soak import journeys
 from cluster.chaos.soak.scenario import MEMORY, OPEN_FILES, SERVICES, UNUSED_SPACE
 from cluster.chaos.soak.traffic import STANDING_PAYERS
 from cluster.chaos.testbed import open_testbed
+from cluster.setup import products
+from kibubu_shared.admin.calls import operator_caller
 from kibubu_shared.admin.layout import Layout
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(900)]
@@ -29,3 +34,16 @@ def test_nothing_is_lost_or_doubled_when_everything_runs_at_once(tmp_path) -> No
     assert min(report.payments["ussd moved"], report.payments["api moved"]) > 0
     for resource in (MEMORY, OPEN_FILES, UNUSED_SPACE):
         assert any(line.startswith(f"n1, {resource}") for line in report.levels)
+
+
+def test_the_journeys_find_a_payment_that_is_made_twice(tmp_path, monkeypatch) -> None:
+    with open_testbed(Layout(home=tmp_path, port_base=0), (), print) as bed, operator_caller(bed.layout) as caller:
+        products.seed_savings_and_orders(caller)
+        products.seed_overdraft(caller)
+        taken = journeys.ProductJourneys(bed.layout, caller)
+        taken.day, pay = 1, taken._pay
+        monkeypatch.setattr(taken, "_pay", lambda *given, **fields: pay(*given, **fields) and pay(*given, **fields))
+        monkeypatch.setattr(journeys, "RECOVERY_WAIT_S", 0.5)
+        asyncio.run(taken.run())
+    (problem,) = taken.problems
+    assert problem.startswith("savings, round 0: the available money of 254748000001 is 8000000 instead of 9000000")
