@@ -102,7 +102,7 @@ precompiled: $(UP_STAMP)  ## regenerate this Python's compiled kernels, in deplo
 	$(PY) deploy/packaging/precompiled.py pack
 
 wheels: setup  ## build kibubu, kibubu-host and kibubu-client as wheel and sdist, in dist/
-	rm -rf build/kernels && $(PY) -m cluster.kernels build/kernels
+	rm -rf build/kernels && $(PY) deploy/packaging/precompiled.py compile build/kernels
 	export KIBUBU_WHEEL_KERNELS=$(CURDIR)/build/kernels; \
 	for project in . deploy/packaging/host deploy/packaging/client; do $(UV) build --python $(PY) --out-dir dist $$project || exit; done
 

@@ -1,6 +1,6 @@
 """Packs and unpacks the compiled kernels that spare a new clone its first compilation.
 
-.venv/bin/python deploy/packaging/precompiled.py pack|unpack
+.venv/bin/python deploy/packaging/precompiled.py pack | unpack | compile FOLDER
 
 Packing is reproducible, so anybody can check an archive against the sources. The kernels' cache ignores files that
 were compiled from other sources or for another processor.
@@ -56,19 +56,31 @@ def read(archive: Path = ARCHIVE) -> dict[str, bytes]:
     return files
 
 
+def write(files: dict[str, bytes], root: Path) -> None:
+    """Store the files that `root` lacks."""
+    for name, content in files.items():
+        if not (path := root / name).exists():
+            path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
+            path.touch(0o644)  # The cache ignores files that other users may write.
+            path.write_bytes(content)
+
+
+def of_this_user(name: str) -> str:
+    return name.replace("-0/", f"-{os.geteuid()}/")
+
+
 def unpack(archive: Path = ARCHIVE, root: Path = ROOT) -> None:
-    """Add the kernels to the checkout's cache, unless it has begun to compile the same sources."""
-    files = {root / name: content for name, content in read(archive).items() if not (root / name).parent.exists()}
-    for path, content in files.items():
-        path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
-        path.touch(0o644)  # The cache ignores files that other users may write.
-        path.write_bytes(content)
+    write({of_this_user(name): content for name, content in read(archive).items()}, root)
 
 
 if __name__ == "__main__":
-    if sys.argv[1:] == ["pack"]:
-        pack(compile_kernels())
-    elif sys.argv[1:] != ["unpack"]:
-        sys.exit(__doc__)
-    elif ARCHIVE.exists() and os.environ.get("KIBUBU_PRECOMPILED") != "0":
-        unpack()
+    match sys.argv[1:]:
+        case ["pack"]:
+            pack(compile_kernels())
+        case ["compile", target]:
+            write(compile_kernels(), Path(target))
+        case ["unpack"]:
+            if ARCHIVE.exists() and os.environ.get("KIBUBU_PRECOMPILED") != "0":
+                unpack()
+        case _:
+            sys.exit(__doc__)

@@ -259,7 +259,8 @@ class _KernelFiles:
 
     def save_overload(self, signature: Any, compiled: Any) -> None:
         if not compiled.library.has_dynamic_globals:  # such code holds addresses that are valid only in this process
-            content = serialize.dumps(compiled._replace(type_annotation=None)._reduce())  # It names local paths.
+            # The annotation contains the sources' paths, which would make the file differ between checkouts.
+            content = serialize.dumps(compiled._replace(type_annotation=None)._reduce())
             self._cache.write(*self._name_and_key(signature, compiled.codegen), content)
 
     def flush(self) -> None:

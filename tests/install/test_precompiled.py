@@ -36,7 +36,9 @@ def test_a_new_clone_compiles_nothing(committed, tmp_path):
     environment = {"HOME": str(tmp_path), "TMPDIR": str(tmp_path)}
     folders = subprocess.check_output([sys.executable, "-c", load], cwd=tmp_path, env=environment, text=True)
     assert folders.count(str(tmp_path)) == 2
-    assert {str(path.relative_to(tmp_path)) for path in tmp_path.rglob("kernels-*/*.*")} == committed.keys()
+    cached = {str(path.relative_to(tmp_path)): path.read_bytes() for path in tmp_path.rglob("kernels-*/*.*")}
+    unpacked = {precompiled.of_this_user(name): content for name, content in committed.items()}
+    assert [name for name in cached if cached[name] != unpacked.get(name)] == []
 
 
 @pytest.mark.long
@@ -63,12 +65,9 @@ def test_unpacking_keeps_existing_kernels_and_lets_no_other_user_write(tmp_path)
             precompiled.unpack(archive, tmp_path)
     finally:
         os.umask(umask)
-    path = tmp_path / KERNEL
-    assert (path.read_bytes(), path.stat().st_mode & 0o777, path.parent.stat().st_mode & 0o777) == (
-        b"first",
-        0o644,
-        0o755,
-    )
+    path = tmp_path / precompiled.of_this_user(KERNEL)
+    assert path.read_bytes() == b"first"
+    assert [one.stat().st_mode & 0o777 for one in (path, path.parent)] == [0o644, 0o755]
 
 
 def test_the_quick_environment_has_its_own_pip(tmp_path):
