@@ -198,7 +198,7 @@ class _ChaosRun:
     def _transfer_evidence(self, operations: Records) -> Evidence:
         """Collect the nodes' own verification, their logs and the final balances."""
         layout, caller, report = self._layout, self._caller, self._report
-        verdict = inspection.verify(layout, caller)
+        verdict = inspection.verify(layout, caller, together=True)
         report.verify_lines = verdict.lines
         report.problems += verdict.problems
         nodes = observe.read_logs(caller, layout, report.problems, self._preload.accounts)

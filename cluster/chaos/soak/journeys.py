@@ -86,10 +86,11 @@ class ProductJourneys(Activity):
             numbers = create_alike(caller, replace(customer("Journey", minor), **fields), phones)
             return [Holder(phone, account, minor) for phone, account in numbers.items()]
 
+        identities = [(OPERATOR, OPERATOR), (OPERATOR, APPROVER), (EDGE, EDGE), (API, API)]
         ensure_certificates(layout.certificates, [(OPERATOR, APPROVER)])
         self._callers = {
             name: Caller(layout.api_addresses, tls_paths(layout.certificates, role, name), deadline_s=RECOVERY_WAIT_S)
-            for role, name in ((OPERATOR, OPERATOR), (OPERATOR, APPROVER), (EDGE, EDGE), (API, API))
+            for role, name in identities
         }
         self._savers, self._borrowers = create(SAVERS, OPENING_MINOR), create(BORROWERS, 0)
         (self._agent,) = create([AGENT], 0, key="agent", kind=AccountKind.AGENT)
@@ -141,7 +142,8 @@ class ProductJourneys(Activity):
 
     def _expect_change(self, one: Holder, minor: int) -> None:
         def available_minor() -> int:
-            return sum(found.available_minor for found in read_accounts(self._callers[OPERATOR], [one.account]))
+            (found,) = read_accounts(self._callers[OPERATOR], [one.account])
+            return found.available_minor
 
         one.available_minor += minor
         self._expect(f"the available money of {one.phone}", available_minor, one.available_minor)
@@ -198,7 +200,7 @@ class ProductJourneys(Activity):
             self._expect(what, owed_minor, debt_minor)
             self._submit(pay=_PRICE | {"payee": one.party, "amount_minor": debt_minor})
             self._expect(what, owed_minor, 0)
-            self.done["debts repaid after a night" if self.day > one.borrowed_day else "debts repaid"] += 1
+            self.done["debts repaid after a night" if self.day > one.borrowed_day else "debts repaid that day"] += 1
         else:
             self._ask(EDGE, overdraft_pb2.ManageOverdraftRequest, action="ACTION_OPT_IN", **one.signed())
         most = {"borrow_max_minor": BORROWED_MINOR, "borrow_fee_max_minor": ACCESS_FEE_MINOR}

@@ -246,7 +246,8 @@ class Soak:
         report.soak |= Counter(f"bills {_ending(states.get(one.payment_id))}" for one in sent.bills)
         report.soak["standing orders paid"] = sum(one.state in MOVES and one.payer in payers for one in own)
         report.soak |= self._journeys.done
-        for kind in ("payouts completed", "bills paid", "standing orders paid", "savings"):  # the first journey
+        of_journeys = "debts repaid after a night" if self._seconds >= JUDGED_FROM_S else "savings"
+        for kind in ("payouts completed", "bills paid", "standing orders paid", of_journeys):
             if not report.soak.get(kind):
                 report.problems.append(f"the run proves nothing about one kind of traffic: it had no {kind}")
         levels = self._monitor.levels(self._start_s)

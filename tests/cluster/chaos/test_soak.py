@@ -12,7 +12,7 @@ from cluster.chaos.soak import journeys
 from cluster.chaos.soak.scenario import MEMORY, OPEN_FILES, SERVICES, UNUSED_SPACE
 from cluster.chaos.soak.traffic import STANDING_PAYERS
 from cluster.chaos.testbed import open_testbed
-from cluster.setup import products
+from cluster.setup import edges, products
 from kibubu_shared.admin.calls import operator_caller
 from kibubu_shared.admin.layout import Layout
 
@@ -38,12 +38,13 @@ def test_nothing_is_lost_or_doubled_when_everything_runs_at_once(tmp_path) -> No
 
 def test_the_journeys_find_a_payment_that_is_made_twice(tmp_path, monkeypatch) -> None:
     with open_testbed(Layout(home=tmp_path, port_base=0), (), print) as bed, operator_caller(bed.layout) as caller:
+        edges.prepare_api_edge(bed.layout, with_sandbox=False)  # for its certificate
         products.seed_savings_and_orders(caller)
         products.seed_overdraft(caller)
         taken = journeys.ProductJourneys(bed.layout, caller)
         taken.day, pay = 1, taken._pay
         monkeypatch.setattr(taken, "_pay", lambda *given, **fields: pay(*given, **fields) and pay(*given, **fields))
         monkeypatch.setattr(journeys, "RECOVERY_WAIT_S", 0.5)
-        asyncio.run(taken.run())
+        asyncio.run(asyncio.wait_for(taken.run(), 60))
     (problem,) = taken.problems
     assert problem.startswith("savings, round 0: the available money of 254748000001 is 8000000 instead of 9000000")
