@@ -176,8 +176,8 @@ class Soak:
     def _next_day(self, cluster: ClusterUnderTest) -> None:
         """Advance the clock to 09:00 of the next day, and kill a node while that day's standing orders are paid."""
         self._wait_for_standing_orders(cluster.caller)
-        self._day += 1
         target = cluster.leader()
+        self._day += 1
         target = NODE_IDS[1] if target == SURVIVOR and self._elapsed() >= 1 / 3 else target
         with self._journeys.same_day, cluster.strike("next-day", target):
             self._journeys.day = self._day
