@@ -25,7 +25,7 @@ pod:
   requireZoneSpread: false
   # Timings of the probes `startup`, `liveness` and `readiness`, such as {startup: {failureThreshold: 360}}.
   # Each takes initialDelaySeconds, periodSeconds, timeoutSeconds and failureThreshold.
-  # A workload ignores the timings of a probe that it lacks. The desk and the jobs have none.
+  # A workload ignores these shared timings for a probe that it lacks. The desk and the jobs have none.
   probes: {}
 
 node:
