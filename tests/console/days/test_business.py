@@ -75,6 +75,13 @@ def test_a_day_in_a_shop(desk, town, at_desk, shop_system, authenticator, tmp_pa
     desk.press("[data-passkey]")
     desk.follow("rehema")
     assert "Passkeys: 1" in desk.see("own-login")
+    desk.send("#unlock", unlock_proof=PASSWORD)
+    assert len(desk.text(".secret").split()) == 5
+    desk.follow("Remove passkeys")
+    desk.see("remove-passkeys")
+    desk.fill("main form", password=PASSWORD)
+    desk.press("[data-passkey]")
+    assert "Passkeys: 1" in desk.text()
     begin(desk, town, "juma", till)
     desk.send("main form", code=pyotp.TOTP(desk.text("#code-secret").replace(" ", "")).now())
     assert "Transfer by the operator +20,000.00 20,000.00" in desk.see("business-today-empty")
