@@ -15,6 +15,7 @@ import threading
 import time
 from collections import defaultdict
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from random import Random
 
@@ -36,6 +37,7 @@ _MEMORY_EVERY_S = 0.5
 Samples = list[tuple[int, int]]  # (monotonic ns, bytes)
 
 LEADER_WAIT_S = 30.0
+_BUSY_LEADER_S = 5.0  # On a saturated machine, a working leader misses the usual probe's deadline.
 RECOVERY_WAIT_S = 120.0
 ADDRESS_WAIT_S = 15.0
 TRACER_WAIT_S, TRACED_WAIT_S = 2.0, 20.0
@@ -109,7 +111,10 @@ class ClusterUnderTest:
 
     def leader(self) -> str:
         """Return the leader's ID. Raises NotRecoveredError if there is no leader for LEADER_WAIT_S."""
-        found = wait_for(lambda: find_leader(self.caller, self.layout), LEADER_WAIT_S)
+        find = partial(find_leader, self.caller, self.layout)
+        found = wait_for(find, _BUSY_LEADER_S) or wait_for(
+            lambda: find(timeout_s=_BUSY_LEADER_S), LEADER_WAIT_S - _BUSY_LEADER_S
+        )
         if not found:
             raise NotRecoveredError(f"no leader within {LEADER_WAIT_S:g} s")
         return found

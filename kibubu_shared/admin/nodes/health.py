@@ -50,9 +50,9 @@ def node_status(caller: Caller, address: str, *, timeout_s: float = _PROBE_TIMEO
         return None
 
 
-def find_leader(caller: Caller, layout: Layout) -> str:
+def find_leader(caller: Caller, layout: Layout, *, timeout_s: float = _PROBE_TIMEOUT_S) -> str:
     """Return the ID of the node that claims leadership in the highest term, or "" if none does."""
-    found = node_statuses(layout, caller)
+    found = {one: node_status(caller, layout.api_address(one), timeout_s=timeout_s) for one in layout.node_ids}
     claims = [(status.term, node_id) for node_id, status in found.items() if status and status.role == "leader"]
     return max(claims)[1] if claims else ""
 
