@@ -29,9 +29,10 @@ from node.service.supervision import Jobs
 from node.storage.archiver import Cutoff
 from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.long_readers import ReaderCancelledError
-from node.storage.books.scrub import Journal, Scrubber
+from node.storage.books.scrub import Journal, Scrubber, journal_steps
 from node.storage.books.verify import VerifyReport
 from node.storage.damage import STORAGE_FAILURES
+from node.storage.verifier import verify_ledger
 
 _POLL_S = 0.01
 _TICKET_BYTES = 16
@@ -146,14 +147,14 @@ class AdminServicer(Servicer, admin_pb2_grpc.AdminServiceServicer):
         while self._store.durable_position < applied and sources.monotonic() < end_s and not is_unwanted():
             time.sleep(_POLL_S)
         try:
-            report = self._store.verify(is_unwanted, spare_bytes())
+            report = verify_ledger(self._store, is_unwanted, spare_bytes())
         except ReaderCancelledError as error:
             raise NotAppliedError(str(error)) from error
-        scrubber = Scrubber(self._store.database, self._journal)
+        steps = journal_steps(self._journal) if self._journal is not None else iter(())
         try:
             for problem in self._archiver.scrubber.check(is_unwanted):
                 report.problem(problem)
-            while not is_unwanted() and scrubber.step():
+            while not is_unwanted() and next(steps, 0):
                 pass
         except STORAGE_FAILURES as error:
             report.problem(f"{type(error).__name__}: {error}")

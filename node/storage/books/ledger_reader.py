@@ -619,13 +619,21 @@ class LedgerReader:
         at = position - position % self._state.hash_every
         return (at, hashes[at]) if at in hashes else (0, b"")
 
+    @property
+    def row_bound(self) -> RowBound:
+        return self._bound
+
+    def growth_guard(self) -> GrowthGuard:
+        """Return the guard for a long read that begins now."""
+        return GrowthGuard(self._db.folder, self._db.map_bytes(), self._reserve_bytes)
+
     def verify(self, is_unwanted: Callable[[], bool] = lambda: False, spare_bytes: int = 0) -> VerifyReport:
         """Recompute every balance and the hash chain from the stored history up to the last checkpoint, and report.
 
         `spare_bytes` is the memory that it may use (see verify.py). Raise ReaderCancelledError if the ledger's
         file grows too much meanwhile.
         """
-        guard = GrowthGuard(self._db.folder, self._db.map_bytes(), self._reserve_bytes)
+        guard = self.growth_guard()
 
         def must_stop() -> bool:
             guard.check()

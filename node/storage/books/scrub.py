@@ -51,6 +51,14 @@ class Journal(Protocol):
         ...
 
 
+def journal_steps(journal: Journal) -> Iterator[int]:
+    """Verify the journal in steps, and yield the size of each, which is never 0."""
+    first = 1
+    while first:
+        first, size = journal.check(first, STEP_BYTES)
+        yield size + 1
+
+
 class Scrubber:
     """An incremental scrub. `step` raises DamagedDataError or RaftLogCorruptError at the first damage that it finds."""
 
@@ -79,10 +87,7 @@ class Scrubber:
                 at, size = self._read(name, at)
                 yield size + 1
         if self._journal is not None:
-            first = 1
-            while first:
-                first, size = self._journal.check(first, STEP_BYTES)
-                yield size + 1
+            yield from journal_steps(self._journal)
 
     def _read(self, name: str, at: bytes) -> tuple[bytes | None, int]:
         """Verify one step of a database after key `at`. Return the last key read, or None at the end, and the size."""
@@ -131,7 +136,7 @@ class Scrubber:
 
 
 class Copy:
-    """A read-only copy of the ledger's database, with the interface that `Scrubber` needs."""
+    """A ledger's database or its copy, opened read-only, with the interface that `Scrubber` needs."""
 
     def __init__(self, env: Any, formats: Formats) -> None:
         self._env = env
