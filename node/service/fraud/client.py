@@ -231,18 +231,22 @@ class FraudClient:
         while True:
             if self._identity.renew():
                 await self._renew_connection()
-            connection = self._connection
-            state = connection.channel.get_state(try_to_connect=True)
-            if state is grpc.ChannelConnectivity.READY:
-                await self._probe(connection)
-            await self._wait_for_change(connection, state)
+            await self._probe_until_change(self._connection)
 
-    async def _wait_for_change(self, connection: _Connection, state: grpc.ChannelConnectivity) -> None:
-        """Wait until the next probe is due, or until the connection state or the certificate changes."""
-        change = asyncio.create_task(_change_of(connection.channel, state, PROBE_EVERY_S))
+    async def _probe_until_change(self, connection: _Connection) -> None:
+        """Probe a ready connection regularly, until it is replaced, or its state or the certificate changes.
+
+        One wait for the state covers all probes, because gRPC keeps a cancelled wait in memory until the state changes.
+        """
+        state = connection.channel.get_state(try_to_connect=True)
+        change, loop = asyncio.create_task(_change_of(connection.channel, state)), asyncio.get_running_loop()
+        due_s = loop.time()
         try:
-            while not (change.done() or self._identity.is_outdated):
-                await asyncio.wait([change], timeout=OUTDATED_CHECK_S)
+            while connection is self._connection and not (change.done() or self._identity.is_outdated):
+                if state is grpc.ChannelConnectivity.READY and loop.time() >= due_s:
+                    await self._probe(connection)
+                    due_s = loop.time() + PROBE_EVERY_S
+                await asyncio.wait([change], timeout=min(OUTDATED_CHECK_S, PROBE_EVERY_S))
         finally:
             change.cancel()
 
@@ -337,11 +341,10 @@ def _add_costs(request: fraud_pb2.ScoreRequest, thresholds: Thresholds, ledgers:
         )
 
 
-async def _change_of(channel: grpc.aio.Channel, state: grpc.ChannelConnectivity, timeout_s: float) -> None:
-    """Wait until the channel changes state or is closed, for at most `timeout_s` seconds."""
-    with suppress(TimeoutError, grpc.aio.UsageError):
-        async with asyncio.timeout(timeout_s):
-            await channel.wait_for_state_change(state)
+async def _change_of(channel: grpc.aio.Channel, state: grpc.ChannelConnectivity) -> None:
+    """Wait until the channel changes state or is closed."""
+    with suppress(grpc.aio.UsageError):
+        await channel.wait_for_state_change(state)
 
 
 def checked_scores(answer: fraud_pb2.ScoreResponse, rows: int, thresholds_version: int = 0) -> Scores:

@@ -51,8 +51,11 @@ class Inbox:
         return taken, callers
 
 
-class QueuedPayment(Struct, gc=False):
-    """A payment that has no outcome yet, with the callers that wait for it. A micro-batch is a list of these."""
+class QueuedPayment(Struct):
+    """A payment that has no outcome yet, with the callers that wait for it. A micro-batch is a list of these.
+
+    It must not have `gc=False`: a caller keeps its error, whose traceback leads back here.
+    """
 
     payment_id: int
     lock_account: int  # The signer's account, or the payee's for a bulk row.

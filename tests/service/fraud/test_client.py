@@ -298,6 +298,21 @@ async def test_it_moves_to_another_sidecar_behind_the_same_address_when_its_own_
     await second.stop(None)
 
 
+async def test_probes_share_one_wait_for_the_state(
+    client: FraudClient, sidecar: Sidecar, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """gRPC keeps every cancelled wait in memory while the connection stays ready."""
+    monkeypatch.setattr(fraud_client, "PROBE_EVERY_S", 0.01)
+    channel, states = client._connection.channel, []
+    wait = channel.wait_for_state_change
+    monkeypatch.setattr(channel, "wait_for_state_change", lambda state: states.append(state) or wait(state))
+    kept = asyncio.create_task(client.keep_connected())
+    for _ in range(4):
+        await asyncio.wait_for(sidecar.first_calls.get(), 30)
+    kept.cancel()
+    assert states.count(grpc.ChannelConnectivity.READY) == 1
+
+
 async def test_a_forgotten_connection_is_found_while_nobody_pays(
     behind_firewall: tuple[Firewall, FraudClient], sidecar: Sidecar, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -11,11 +11,12 @@ from kibubu.payments.v1 import payments_pb2
 from node.ledger.columns import AccountFlag, Column
 from node.ledger.statuses import PaymentStatus
 from node.service.limits import WAITING_PER_ACCOUNT_MAX
-from node.service.payments import pin_orders
+from node.service.payments import pin_orders, scheduling
 from node.service.payments.quotes import quote_of
 from node.service.payments.stages.intake import order_of
 from node.service.payments.stored import StoredPayments
 from node.service.rpc.errors import NotAppliedError, QueueFullError, UnknownOutcomeError
+from tests.leaks import instances_of
 from tests.service.leader import Leader, available_minor, holding
 from tests.service.one_node import PIN, OneNode
 
@@ -126,6 +127,18 @@ async def test_more_waiting_than_allowed_is_refused_at_once(
             await asyncio.sleep(0)
         node.apply_next()
         assert (await future).status_name == "ok"
+
+
+async def test_a_payment_that_the_queue_refuses_leaves_nothing_in_memory(
+    people: dict[str, int], leader: Leader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(scheduling, "WAITING_PER_ACCOUNT_MAX", 0)
+    before = instances_of(QueueFullError)
+    for number in range(1, 11):
+        with pytest.raises(QueueFullError):
+            await leader.pay(number, pin="1111")
+    await asyncio.sleep(0)
+    assert instances_of(QueueFullError) <= before
 
 
 async def test_a_right_pin_forgives_the_wrong_ones(node: OneNode, people: dict[str, int], leader: Leader) -> None:

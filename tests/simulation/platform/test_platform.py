@@ -7,6 +7,8 @@ import pytest
 
 from node.installed import PRODUCTS
 from node.storage import backup
+from node.storage.books.ledger_store import LedgerStore
+from tests.leaks import instances_of
 from tests.simulation.platform.planted import FAULTS, plant
 from tests.simulation.platform.workloads import WORKLOADS
 from tests.simulation.platform.workloads.business_payments import FIRST_ATTEMPTS
@@ -68,8 +70,10 @@ def test_every_product_has_a_workload():
     assert PRODUCTS.keys() - WORKLOADS.keys() == set()
 
 
-def test_two_seeds_keep_every_invariant():
+def test_two_seeds_keep_every_invariant_and_leave_no_node_in_memory():
+    before = instances_of(LedgerStore)
     assert {"interest paid", "taxed tariff"} <= events_without_violation([FIXED_SEEDS[2], TAXED_SEEDS[0]])
+    assert instances_of(LedgerStore) <= before
 
 
 def test_every_fault_can_still_be_planted():
