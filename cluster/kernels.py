@@ -28,7 +28,7 @@ def load_all() -> list[KernelCache]:
 
         warm_up()
         caches.append(of_ledger.cache)
-    if not extras.missing("fraud"):
+    if not extras.missing("sidecar"):
         from fraud import compiled as of_fraud
         from fraud import model, serve
 

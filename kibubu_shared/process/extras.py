@@ -27,13 +27,14 @@ _CONSOLE = (
     "webauthn", "authlib", "httpx2", "mt-940", "sqlalchemy", "alembic", "psycopg", "rapidfuzz", "anyascii",
     "xmlschema", "zxcvbn",
 )  # fmt: skip
-_FRAUD = (*_KERNELS, *_CONSOLE, "grpcio-reflection")  # This extra used to include the analysts' page, now the console.
+_SIDECAR = (*_KERNELS, *_SERVER, "grpcio-reflection")
 LIBRARIES = {
     "node": _NODE,
     "archive": ("pyarrow",),
     "edge": _EDGE,
-    "fraud": _FRAUD,
+    "sidecar": _SIDECAR,
     "console": _CONSOLE,
+    "fraud": (*_SIDECAR, *_CONSOLE),  # Hosts of earlier releases rely on this extra for the console too.
     "pdf": ("fpdf2", "uharfbuzz", "anyascii", "matplotlib"),  # matplotlib supplies the fonts.
     "hsm": ("python-pkcs11",),
     "brokers": ("nats-py", "confluent-kafka"),
@@ -44,7 +45,7 @@ LIBRARIES = {
 OF_HOSTS = {extra: names for extra, names in LIBRARIES.items() if extra != "bench"}
 OF_HOSTS["node"] += LIBRARIES["archive"]
 OF_SERVICE = {
-    "node": "node", "backup": "node", "fraud": "fraud", "review": "console",
+    "node": "node", "backup": "node", "fraud": "sidecar", "review": "console",
     "edge": "edge", "sms": "edge", "smpp": "edge", "api": "edge", "connectors": "edge",
 }  # fmt: skip
 OF_LOCAL_CLUSTER = ("node", "edge", "fraud")

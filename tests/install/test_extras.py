@@ -77,7 +77,7 @@ def test_an_extra_has_all_that_its_code_imports(tmp_path, extra):
 
 @pytest.mark.unhurried
 def test_no_service_carries_the_libraries_for_training():
-    for extra, own in {"edge": {"uvicorn"}, "node": {"numba"}, "fraud": {"numba", "uvicorn"}}.items():
+    for extra, own in {"edge": {"uvicorn"}, "node": {"numba"}, "sidecar": {"numba"}}.items():
         names = {path.name for path in site_packages(with_extra(extra)).iterdir()}
         assert names & {"catboost", "scipy", "polars", "matplotlib", "numba", "uvicorn"} == own
 
