@@ -81,7 +81,8 @@ def test_a_day_in_a_shop(desk, town, at_desk, shop_system, authenticator, tmp_pa
     desk.see("remove-passkeys")
     desk.fill("main form", password=PASSWORD)
     desk.press("[data-passkey]")
-    assert "Passkeys: 1" in desk.text()
+    desk.shows("The passkeys were removed.")
+    assert "Passkeys: 1" in desk.text()  # the one that confirmed the form
     begin(desk, town, "juma", till)
     desk.send("main form", code=pyotp.TOTP(desk.text("#code-secret").replace(" ", "")).now())
     assert "Transfer by the operator +20,000.00 20,000.00" in desk.see("business-today-empty")
