@@ -19,7 +19,7 @@ import lmdb
 import msgspec
 
 from kibubu_client.operator import Operator, current_operator, use_operator
-from kibubu_shared.process import kernel_cache
+from kibubu_shared.process.kernel_cache import also_keep_in
 from node.ledger import compiled
 from node.storage.archive.catalog import FOLDER
 from node.storage.archive.reader import ArchiveReader
@@ -45,6 +45,7 @@ class _Task(msgspec.Struct):
     bound: RowBound
     spare_bytes: int
     operator: Operator
+    kernels_folder: str = ""  # where the node keeps compiled kernels, which may be its data folder
 
 
 def verify_ledger(store: LedgerStore, is_unwanted: Callable[[], bool], spare_bytes: int) -> VerifyReport:
@@ -53,9 +54,11 @@ def verify_ledger(store: LedgerStore, is_unwanted: Callable[[], bool], spare_byt
     Raise ReaderCancelledError if the ledger's file grows too much meanwhile, or if the child process fails.
     """
     database = store.database
-    if database.size_bytes() < CHILD_FROM_BYTES:
+    # After an upgrade in place, a child would apply other rules than this node.
+    if database.size_bytes() < CHILD_FROM_BYTES or compiled.cache.is_outdated():
         return _with_checksums(store.verify(is_unwanted, spare_bytes), database, is_unwanted)
-    task = _Task(str(database.folder), database.map_bytes(), store.row_bound, spare_bytes, current_operator())
+    kernels = str(compiled.cache.folder.parent) if compiled.cache.folder else ""
+    task = _Task(str(database.folder), database.map_bytes(), store.row_bound, spare_bytes, current_operator(), kernels)
     try:
         return _ask_child(task, is_unwanted, store.growth_guard().check)
     except ReaderCancelledError:
@@ -76,13 +79,11 @@ def _with_checksums(report: VerifyReport, database: Database, is_unwanted: Calla
 
 def _ask_child(task: _Task, is_unwanted: Callable[[], bool], check_growth: Callable[[], None]) -> VerifyReport:
     command = [sys.executable, "-m", __name__, msgspec.json.encode(task).decode()]
-    kernels = compiled.cache.folder
-    environment = os.environ | ({kernel_cache.VARIABLE: str(kernels.parent)} if kernels else {})
     reading, writing = os.pipe()  # `communicate` would close a pipe that Popen created.
     with (
         os.fdopen(reading, "rb") as lifeline,
         os.fdopen(writing, "wb"),
-        Popen(command, stdin=lifeline, stdout=PIPE, stderr=PIPE, env=environment) as child,
+        Popen(command, stdin=lifeline, stdout=PIPE, stderr=PIPE) as child,
     ):
         try:
             while not is_unwanted():
@@ -117,6 +118,8 @@ def _main(task: _Task) -> None:
     threading.Thread(target=_end_with_node, daemon=True).start()
     os.nice(_NICENESS)
     use_operator(task.operator)
+    if task.kernels_folder:
+        also_keep_in(Path(task.kernels_folder))
     folder = Path(task.folder)
     with closing(lmdb.open(task.folder, map_size=task.map_bytes, max_dbs=len(DATABASES), readonly=True)) as env:
         database = Copy(env, (DATABASES,))

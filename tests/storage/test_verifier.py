@@ -76,6 +76,12 @@ def test_a_child_that_cannot_run_is_an_error_with_its_reason(store, monkeypatch)
         verify_ledger(store, lambda: False, 0)
 
 
+def test_a_node_whose_installed_rules_have_changed_verifies_with_its_own(store, monkeypatch):
+    monkeypatch.setattr(verifier, "__name__", "removed_by_an_upgrade")
+    monkeypatch.setattr(verifier.compiled.cache, "is_outdated", lambda: True)
+    assert verify_ledger(store, lambda: False, 0).ok
+
+
 def test_the_child_ends_with_its_node(tmp_path):
     os.mkfifo(tmp_path / "data.mdb")  # Opening it blocks, so the child never finishes.
     task = msgspec.json.encode(verifier._Task(str(tmp_path), 1 << 20, RowBound(), 0, DEFAULT_OPERATOR))

@@ -51,6 +51,7 @@ class GrowthGuard:
 
 def oldest_reader_lag(env: Any) -> int:
     """Return the number of commits since the oldest open read transaction of any process began."""
+    env.reader_check()  # A killed process, such as a cancelled verification, leaves its transaction in the list.
     # LMDB lists one reader on each line: process, thread, and transaction ID or "-".
     began = [int(fields[-1]) for fields in map(str.split, env.readers().splitlines()) if fields[-1].isdigit()]
     return int(env.info()["last_txnid"]) - min(began) if began else 0

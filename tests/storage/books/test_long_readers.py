@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import subprocess
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -76,6 +78,13 @@ def test_verify_is_cancelled_before_the_reserve_is_used(store: LedgerStore) -> N
     with pytest.raises(ReaderCancelledError):
         store.verify(write_meanwhile)
     assert MAP_BYTES - store.database.size_bytes() >= RESERVE_BYTES
+    assert store.database.reader_lag() == 0
+
+
+def test_a_killed_reader_stops_counting_without_a_checkpoint(store: LedgerStore) -> None:
+    script = "import lmdb, os, sys; txn = lmdb.open(sys.argv[1], readonly=True).begin(); os._exit(0)"
+    subprocess.run([sys.executable, "-c", script, store.database.folder], check=True)
+    grow(store, 2)
     assert store.database.reader_lag() == 0
 
 
