@@ -43,8 +43,11 @@ from ussd_edge.store import Context, Records, StoreDownError, StoreLossDetector
 _PATH = Phase.PATH  # Reading an enum's member is slow.
 
 
-class _Cached(Struct, gc=False):
-    """This edge's cache of one live session."""
+class _Cached(Struct):
+    """This edge's cache of one live session.
+
+    It must not have `gc=False`: its reader keeps an error, whose traceback can lead back here.
+    """
 
     reader: PhoneReader
     phone: Phone

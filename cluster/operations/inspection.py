@@ -21,7 +21,7 @@ from kibubu_shared.admin.nodes.health import has_not_begun, node_status, node_st
 # A node is given about ten times the usual duration to verify its ledger.
 VERIFY_S, VERIFY_ENTRY_S, VERIFY_TRANSFER_S, VERIFY_ACCOUNT_S = 600.0, 10e-3, 50e-6, 500e-6
 CATCH_UP_S = 10.0  # Enough for a node that has just started, but not for one that is far behind.
-_BUSY_NODE_S = 10.0  # A node that does not report its size gets the time of an empty ledger.
+_STATUS_TIMEOUT_S = 10.0  # Enough for a busy node, which would otherwise get an empty ledger's time limit.
 _POLL_S = 0.05
 _HASH_DIGITS = 12
 
@@ -151,7 +151,7 @@ def verify_timeout_s(size: admin_pb2.GetStatusResponse) -> float:
 
 
 def _verified(caller: Caller, address: str) -> _Verified:
-    size = node_status(caller, address, timeout_s=_BUSY_NODE_S) or admin_pb2.GetStatusResponse()
+    size = node_status(caller, address, timeout_s=_STATUS_TIMEOUT_S) or admin_pb2.GetStatusResponse()
     request, timeout_s = admin_pb2.VerifyRequest(), verify_timeout_s(size)
     try:
         return caller.one(address, lambda c: admin_pb2_grpc.AdminServiceStub(c).Verify, request, timeout_s=timeout_s)

@@ -162,7 +162,10 @@ class KernelCache:
                 Path(shutil.copy(path, folder / f"tmp{os.getpid()}")).replace(folder / name)
 
     def is_outdated(self) -> bool:
-        return self._digest_now() != self.digest
+        try:
+            return self._digest_now() != self.digest
+        except FileNotFoundError:  # An upgrade has removed a source.
+            return True
 
     def share(self, parts: Sequence[Callable[[], None]]) -> None:
         """Run every part under its own lock, beginning with the parts that no other process is running.

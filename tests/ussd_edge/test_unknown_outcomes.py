@@ -3,16 +3,20 @@ a PIN and before anything is offered."""
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from kibubu_client import UnknownOutcomeError
+from tests.leaks import instances_of
 from tests.service.leader import Leader
 from tests.service.one_node import PIN
 from tests.ussd_edge.streets import FARE, Streets
 from tests.ussd_edge.test_rails import texts_of
 from tests.ussd_edge.wires import AfricasTalking, Arkesel, Hubtel
+from ussd_edge import limits
+from ussd_edge.ledger.caches import PhoneReader
 from ussd_edge.menu import texts
 
 SEND = ("1", "0712000002", "500")
@@ -127,6 +131,24 @@ async def test_a_ledger_that_does_not_answer_says_nothing_of_what_was_paid(stree
         streets.pass_s(300)
         shown = await Arkesel(session="s2").dial(edge)
         assert shown.text.startswith("We still do not know if KES 500.00 for 0712000002 was paid. Do NOT pay it again.")
+
+
+async def test_sessions_without_a_ledger_leave_nothing_in_memory(streets: Streets, line: CutLine, monkeypatch) -> None:
+    """From Python 3.12 on, the frames of an error's traceback refer to those of their callers."""
+
+    async def silent(*_: object, **__: object) -> None:
+        raise UnknownOutcomeError("silent")
+
+    async def nothing(*_: object) -> None:
+        return None
+
+    monkeypatch.setattr(limits, "LIVE_SESSIONS_MAX", 0)
+    before = instances_of(PhoneReader)
+    async with streets.edge() as edge:
+        line.profile, line.screen_reads = silent, SimpleNamespace(dial=nothing, quote=nothing, habits=nothing)
+        for wire in (AfricasTalking, Arkesel):
+            await wire(session="pays").journey(edge, *SEND, PIN)
+    assert instances_of(PhoneReader) <= before
 
 
 async def test_what_names_no_sum_itself_is_told_in_general(streets: Streets, line: CutLine) -> None:

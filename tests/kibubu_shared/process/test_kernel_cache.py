@@ -175,6 +175,11 @@ def test_nothing_is_kept_of_sources_that_changed_while_they_were_loaded(cache: K
     assert cache.read("kernel", b"key") == b""
 
 
+def test_a_removed_source_makes_the_cache_outdated(cache: KernelCache, tmp_path: Path) -> None:
+    (tmp_path / "source" / "rule.py").unlink()
+    assert cache.is_outdated()
+
+
 def test_kernels_work_where_nothing_can_be_kept(cache: KernelCache, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cache, "_bases", lambda: iter(()))
     results = []
