@@ -84,7 +84,7 @@ class Database:
 
     def __init__(self, place: Path | Postgres | None, *, pragmas: Sequence[str] = (), schema: str = "") -> None:
         self.place, self.is_postgres = place, isinstance(place, Postgres)
-        self._current = _Current()
+        self._current, self._is_closed = _Current(), False
         # SQLite polls for its write lock, so the threads of one process queue here instead.
         self._writer: AbstractContextManager[object] = nullcontext() if self.is_postgres else threading.Lock()
         pool: dict[str, Any] = {
@@ -152,8 +152,18 @@ class Database:
             return db.scalar(query)
 
     @contextmanager
+    def _connected(self) -> Iterator[sa.Connection]:
+        """Lend a connection. The thread of a cancelled task can return it after `close`, and must then close it."""
+        try:
+            with self.engine.connect() as db:
+                yield db
+        finally:
+            if self._is_closed:
+                self.engine.pool.dispose()
+
+    @contextmanager
     def _begun(self, *, is_writing: bool) -> Iterator[sa.Connection]:
-        with self.engine.connect() as db:
+        with self._connected() as db:
             if self.is_postgres and not is_writing:
                 db.execution_options(isolation_level="REPEATABLE READ", postgresql_readonly=True)
             with db.begin():
@@ -188,7 +198,7 @@ class Database:
                 db.exec_driver_sql(f"DELETE FROM {name}")
                 db.exec_driver_sql(f"INSERT INTO {name} SELECT * FROM kept")
                 db.exec_driver_sql("DROP TABLE kept")
-        with self._writer, self.engine.connect() as db:
+        with self._writer, self._connected() as db:
             db.exec_driver_sql(f"PRAGMA busy_timeout = {_CHECKPOINT_WAIT_MS}")
             try:
                 is_blocked = db.exec_driver_sql("PRAGMA wal_checkpoint(TRUNCATE)").one()[0]
@@ -199,7 +209,8 @@ class Database:
     def close(self) -> None:
         # In memory, all threads share one connection. Closing it during a statement would crash the interpreter.
         with self._writer if self.place is None else nullcontext():
-            self.engine.dispose()
+            self._is_closed = True
+            self.engine.pool.dispose()  # `engine.dispose` would abandon the pool to which lent connections return.
 
 
 def _key_of(lock: str) -> int:

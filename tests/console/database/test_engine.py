@@ -26,6 +26,16 @@ def test_closing_a_database_in_memory_waits_for_the_thread_that_reads_it():
     closed.result()
 
 
+def test_a_connection_that_is_in_use_at_closing_is_closed_when_it_returns(records):
+    closed = []
+    sa.event.listen(records.engine, "close", lambda connection, _: closed.append(connection))
+    with records.reading() as db:
+        lent = db.connection.dbapi_connection
+        records.close()
+        assert lent not in closed
+    assert lent in closed
+
+
 def test_an_inner_transaction_is_undone_with_the_outer_one(records):
     def fail():
         with records.transaction():
