@@ -188,7 +188,7 @@ class Database:
         """Remove the remains of deleted rows from a SQLite file. Return False if a reader has prevented that.
 
         Deleted content is overwritten, but a page may keep an old copy of a row that moved to another page. The tables
-        are therefore written anew, and the write-ahead log is emptied. PostgreSQL's autovacuum reclaims its own rows.
+        are therefore rewritten, and the write-ahead log is emptied. PostgreSQL's autovacuum reclaims its own rows.
         """
         if not isinstance(self.place, Path):
             return True
