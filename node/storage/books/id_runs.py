@@ -181,8 +181,14 @@ def _grouped(numbers: Int64s) -> Iterator[tuple[int, Int64s]]:
             yield int(numbers[where[0]]), where
 
 
-def write(directory: Directory, txn: Any, databases: Databases, ids: Int64s, refs: Int64s) -> Directory:
-    """Add a run, do the merges that are due, delete previously merged runs, and return the new directory."""
+def write(
+    directory: Directory, txn: Any, databases: Databases, ids: Int64s, refs: Int64s, *, defers_merges: bool = False
+) -> Directory:
+    """Add a run, do the merges that are due, delete previously merged runs, and return the new directory.
+
+    With `defers_merges`, a merge starts only when its size class has twice the usual number of runs.
+    """
+    runs_min = 2 * MERGE_RUNS if defers_merges else MERGE_RUNS
     for number in directory.dead:
         _delete(txn, databases, number)
     runs, number, growing = list(directory.runs), directory.next_number, directory.growing
@@ -190,13 +196,13 @@ def write(directory: Directory, txn: Any, databases: Databases, ids: Int64s, ref
     if len(refs):
         runs.append(_write_run(txn, databases, number, len(refs), [_in_order(ids, refs)]))
         number += 1
-        while group := _ripe(runs, growing):
+        while group := _ripe(runs, growing, runs_min):
             merged = _merged([_chunks(txn, databases, run) for run in group])
             runs = [run for run in runs if run not in group]
             runs.append(_write_run(txn, databases, number, sum(run.count for run in group), merged))
             dead += group
             number += 1
-        if growing is None and (group := _ripe_and_large(runs)):
+        if growing is None and (group := _ripe_and_large(runs, runs_min)):
             growing = _begin_run(txn, databases, number, sum(run.count for run in group), tuple(group))
             number += 1
         if growing is not None and _grow(txn, databases, growing, GROWN_PER_ID * len(refs)):
@@ -250,16 +256,17 @@ def check_chunk(key: Any, value: Any) -> None:
         raise DamagedDataError(f"chunk {chunk} of run {number} of the ID index does not match its checksum")
 
 
-def _ripe(runs: Sequence[Run], growing: GrowingRun | None) -> list[Run]:
-    """Return eight or more runs of one size class that can be merged within one checkpoint, or an empty list."""
+def _ripe(runs: Sequence[Run], growing: GrowingRun | None, runs_min: int) -> list[Run]:
+    """Return the eight oldest runs of one size class that can be merged within one checkpoint, or an empty list."""
     taken = growing.sources if growing is not None else ()
-    for group in _classes(run for run in runs if run not in taken):
-        if len(group) >= MERGE_RUNS and sum(run.count for run in group) <= MERGED_IDS_MAX:
+    for of_class in _classes(run for run in runs if run not in taken):
+        group = of_class[:MERGE_RUNS]
+        if len(of_class) >= runs_min and sum(run.count for run in group) <= MERGED_IDS_MAX:
             return group
     return []
 
 
-def _ripe_and_large(runs: Sequence[Run]) -> list[Run]:
+def _ripe_and_large(runs: Sequence[Run], runs_min: int) -> list[Run]:
     """Return eight runs of one size class whose ID ranges overlap, or an empty list.
 
     Time-ordered runs never overlap.
@@ -267,7 +274,7 @@ def _ripe_and_large(runs: Sequence[Run]) -> list[Run]:
     for of_class in _classes(runs):
         group = sorted(of_class, key=lambda run: run.first - run.last)[:MERGE_RUNS]
         if (
-            len(group) == MERGE_RUNS
+            len(of_class) >= runs_min
             and sum(run.count for run in group) <= GROWN_IDS_MAX
             and max(run.first for run in group) < min(run.last for run in group)
         ):

@@ -142,6 +142,7 @@ class Checkpoint:
     pending: dict[int, bytes]  # reference -> ID words and fields
     state_hash: bytes
     has_later_rules: bool = False
+    has_reader: bool = False  # whether a long read keeps freed pages from being reused
 
 
 class LedgerDb:
@@ -522,7 +523,7 @@ class LedgerDb:
             put_all("batches", ((number_key(batch.position), encode_batch(batch)) for batch in batches), append=True)
             recorded = {"transfers": memtable.ids.recorded(), "payments": self._new_payments(txn, memtable)}
             runs = {
-                name: id_runs.write(self._runs[name], txn, index, *recorded[name])
+                name: id_runs.write(self._runs[name], txn, index, *recorded[name], defers_merges=checkpoint.has_reader)
                 for name, index in self._indexes.items()
             }
             put_all("rows", ((number_key(chunk), value) for chunk, value in checkpoint.rows.values(before.chunk)))

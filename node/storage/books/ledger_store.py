@@ -390,7 +390,7 @@ class LedgerStore(LedgerReader):
 
     def _start_writer(self, share: float) -> None:
         state = self._state
-        if self._db.reader_lag():
+        if has_reader := self._db.reader_lag() > 0:
             # Each rewritten chunk would grow the file, so write only what the replay and memory limits require.
             share = 0.0
         with self._applying:
@@ -412,6 +412,7 @@ class LedgerStore(LedgerReader):
             references,
             state_hash,
             has_later_rules=state.tiers.rules > ruleset.FIRST or bool(self._generations),
+            has_reader=has_reader,
         )
         self._flushing = self._active
         self._has_stored_rows, self._held_at_checkpoint = True, state.rows.held

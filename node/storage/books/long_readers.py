@@ -1,8 +1,8 @@
 """Limits the file growth that a long LMDB read transaction, such as that of `verify` or a backup, can cause.
 
 LMDB cannot reuse a page that was freed after the oldest open read transaction began. The file grows instead, and it
-never shrinks. Checkpoints therefore write fewer rows while such a reader exists (see ledger_store.py), and the reader
-is cancelled before the growth reaches the node's reserve.
+never shrinks. Checkpoints therefore write fewer rows and defer merges of the ID index while such a reader exists, and
+the reader is cancelled before the growth reaches the node's reserve.
 """
 
 from __future__ import annotations

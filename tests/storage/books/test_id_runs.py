@@ -29,11 +29,11 @@ class Index:
         with self.env.begin(buffers=True) as txn:
             self.directory = id_runs.load(txn, self.db)
 
-    def add(self, found: dict[int, int]) -> None:
+    def add(self, found: dict[int, int], *, defers_merges: bool = False) -> None:
         ids = _words(list(found))
         refs = np.array(list(found.values()), dtype=np.int64)
         with self.env.begin(write=True) as txn:
-            self.directory = id_runs.write(self.directory, txn, self.db, ids, refs)
+            self.directory = id_runs.write(self.directory, txn, self.db, ids, refs, defers_merges=defers_merges)
 
     def find(self, numbers: list[int]) -> list[int]:
         words, out = _words(numbers), np.zeros(len(numbers), dtype=np.int64)
@@ -77,6 +77,19 @@ def anyhow(chance: random.Random, _: int) -> int:
 def near_the_edges(chance: random.Random, _: int) -> int:
     """Words with their top bit set, and neighbours: what a signed comparison would put in the wrong place."""
     return (chance.choice((0, 1, MASK >> 1, (MASK >> 1) + 1, MASK)) << 64 | chance.getrandbits(64)) or 1
+
+
+@pytest.mark.parametrize("kind", [in_order, anyhow])
+def test_deferred_runs_are_merged_although_together_they_exceed_one_merge(index, kind, monkeypatch) -> None:
+    monkeypatch.setattr(id_runs, "MERGED_IDS_MAX", 80)
+    chance, known = random.Random(5), {}
+    for checkpoint in range(13):
+        assert (len(index.directory.runs), index.directory.growing) == (checkpoint, None)
+        fresh = {kind(chance, len(known) + at): len(known) + at + 1 for at in range(10)}
+        index.add(fresh, defers_merges=checkpoint < 12)
+        known |= fresh
+    assert sorted(run.count for run in index.directory.runs) == [*[10] * 5, 80]
+    assert index.all() == known
 
 
 @pytest.mark.parametrize("kind", [in_order, anyhow, near_the_edges])

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from node.storage import backup
-from node.storage.books import ledger_db, long_readers
+from node.storage.books import id_runs, ledger_db, long_readers
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
 from node.storage.books.long_readers import ReaderCancelledError, check_growth, copy_compacted
 from node.storage.books.row_chunks import CHUNK_ROWS
@@ -57,6 +57,19 @@ def test_checkpoints_defer_rows_during_a_long_read_and_store_them_afterwards(sto
     pay(store, 1)
     with store.database.snapshot() as snapshot:
         assert snapshot.rows_position() == store.applied_position
+
+
+def test_checkpoints_defer_a_limited_number_of_merges_during_a_long_read(store: LedgerStore) -> None:
+    def runs_after(checkpoints: int) -> int:
+        pay(store, checkpoints)
+        with store.database.read() as (txn, databases):
+            return len(id_runs.load(txn, databases).runs)
+
+    with store.database.snapshot():
+        assert runs_after(11) == 15
+        assert runs_after(1) == 8 + 1
+    assert runs_after(1) == 1 + 2
+    assert store.verify().problems == []
 
 
 @pytest.mark.parametrize(
