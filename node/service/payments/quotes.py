@@ -122,9 +122,10 @@ class FirstQuotes:
         if len(quote_id) != _ID_BYTES or self._first(quote_id) is not None:
             return
         first = quote.SerializeToString() if quote.status or quote.HasField("earlier") else b""
-        self._kept[quote_id] = self._time_ns() + QUOTE_REMEMBERED_S * NS, first
+        now_ns = self._time_ns()
+        self._kept[quote_id] = now_ns + QUOTE_REMEMBERED_S * NS, first
         self._kept.move_to_end(quote_id)
-        if len(self._kept) > self._quotes_max:
+        if len(self._kept) > self._quotes_max or next(iter(self._kept.values()))[0] <= now_ns:
             self._kept.popitem(last=False)
 
     def of(self, quote_id: bytes) -> payments_pb2.QuotePaymentResponse | None:

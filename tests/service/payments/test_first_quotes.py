@@ -28,3 +28,12 @@ def test_one_too_many_pushes_the_oldest_out() -> None:
     for quote_id in (A, B, C):
         quotes.note(quote_id, REFUSED)
     assert [quotes.of(one) for one in (A, B, C)] == [None, REFUSED, REFUSED]
+
+
+def test_a_new_quote_replaces_an_expired_one() -> None:
+    now_ns = 0
+    quotes = FirstQuotes(lambda: now_ns)
+    for quote_id in (A, B, C):
+        quotes.note(quote_id, REFUSED)
+        now_ns += QUOTE_REMEMBERED_S * NS // 2
+    assert list(quotes._kept) == [B, C]
