@@ -10,6 +10,7 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import NamedTuple, TypeVar
 
 from kibubu.payments.v1 import payments_pb2
@@ -149,7 +150,7 @@ class Engine:
         running: deque[asyncio.Task[dict[int, Result]]] = deque()
         try:
             async for some in self.turns.slices([one for one in numbers if one not in results], BULK_SLICE_ROWS_MAX):
-                running.append(asyncio.create_task(for_same_actor(self._pay_staged(some, prepare))))
+                running.append(asyncio.create_task(for_same_actor(partial(self._pay_staged, some, prepare))))
                 if len(running) >= BULK_SLICES_IN_FLIGHT_MAX:
                     results |= (decided := await running.popleft())
                     if _has_error(decided):

@@ -93,13 +93,13 @@ def current_actor() -> Actor | None:
     return who if isinstance(who, Actor) else None
 
 
-def for_same_actor(work: Awaitable[T]) -> Coroutine[Any, Any, T]:
+def for_same_actor(work: Callable[[], Awaitable[T]]) -> Coroutine[Any, Any, T]:
     """Wrap work for a new task, so that its submissions are attributed to the current call's person."""
     actor = current_actor()
 
     async def run() -> T:
         write_for(actor)
-        return await work
+        return await work()
 
     return run()
 

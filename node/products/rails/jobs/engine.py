@@ -206,7 +206,7 @@ class OutgoingEngine:
         if not changes:
             self._refresh(payments)
             return set(), True
-        are_accepted = await asyncio.shield(submit() if author in (_CONNECTOR, _NODE) else for_same_actor(submit()))
+        are_accepted = await asyncio.shield(submit() if author in (_CONNECTOR, _NODE) else for_same_actor(submit))
         return set(compress(changes, are_accepted)), all(are_accepted)
 
     # --- the connectors' calls ----------------------------------------------------------------------------------------
