@@ -44,9 +44,13 @@ def cpu_s_of(pid_file: Path) -> float:
 
 
 def memory_bytes(layout: Layout, name: str) -> int:
-    """Return a process's anonymous memory, or 0 if it is not running. File pages are charged to their first reader."""
-    if (process := processes.find_process(layout.pid_file(name))) is None:
-        return 0
+    """Return a service's anonymous memory, or 0 if it is not running."""
+    process = processes.find_process(layout.pid_file(name))
+    return anonymous_bytes(process) if process is not None else 0
+
+
+def anonymous_bytes(process: psutil.Process) -> int:
+    """Return a process's memory without file pages, which are charged to their first reader."""
     memory = process.memory_info()
     return int(memory.rss - memory.shared)
 

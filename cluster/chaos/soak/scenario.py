@@ -28,7 +28,7 @@ from cluster.chaos.observe import read_holdings, read_reserved
 from cluster.chaos.report import ChaosReport
 from cluster.chaos.soak import evidence, journeys, traffic
 from cluster.harness.customers import create_alike, customer
-from cluster.harness.probes import Monitor, memory_bytes, metric_values, metrics_page, wait_for
+from cluster.harness.probes import Monitor, anonymous_bytes, metric_values, metrics_page, wait_for
 from cluster.operations import inspection
 from kibubu_client import Client
 from kibubu_client.country_clock import clock_of
@@ -58,6 +58,7 @@ GROWTH_ALLOWED = {MEMORY: 16, OPEN_FILES: 10, UNUSED_SPACE: 16}  # in addition t
 Series = list[tuple[float, float]]  # monotonic seconds, and the value
 
 SERVICES = (EDGE, API, CONNECTORS, SMS, REVIEW, FRAUD)
+COMPLIANCE = "compliance"  # the console's child process
 SURVIVOR = NODE_IDS[0]  # the node that is not killed after the first third
 DEAD_FOR_S = 0.5
 STEPS_MIN, PAUSE_S_MAX = 30, 20.0  # the pause between two steps is the run's length divided by STEPS_MIN, or less
@@ -113,18 +114,20 @@ class ResourceMonitor(Monitor):
     def _sample(self) -> None:
         for name in self._names:
             with contextlib.suppress(psutil.Error, OSError):  # The process has just been killed.
-                for resource, value in self._readings(name):
-                    self._series[name, resource].append((time.monotonic(), value))
+                for label, resource, value in self._readings(name):
+                    self._series[label, resource].append((time.monotonic(), value))
 
-    def _readings(self, name: str) -> Iterable[tuple[str, float]]:
+    def _readings(self, name: str) -> Iterable[tuple[str, str, float]]:
         if (process := processes.find_process(self._layout.pid_file(name))) is None:
             return
         self.pids[name].add(process.pid)
-        yield MEMORY, memory_bytes(self._layout, name) / 2**20
-        yield OPEN_FILES, process.num_fds()
+        workers = process.children()[:1] if name == REVIEW else []
+        for label, one in zip((name, COMPLIANCE), (process, *workers), strict=False):
+            yield label, MEMORY, anonymous_bytes(one) / 2**20
+            yield label, OPEN_FILES, one.num_fds()
         if name in NODE_IDS:
             for unused in metric_values(metrics_page(self._layout, name, timeout_s=2), "kibubu_ledger_unused_bytes"):
-                yield UNUSED_SPACE, unused / 2**20
+                yield name, UNUSED_SPACE, unused / 2**20
 
 
 class Soak:
