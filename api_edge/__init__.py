@@ -2,3 +2,7 @@
 
 It stores nothing.
 """
+
+from kibubu_shared.process.extras import advise_if_run_as_program
+
+advise_if_run_as_program()

@@ -3,3 +3,7 @@
 Pages are rendered on the server. Every change goes through the nodes' gRPC services, under the certificate of the
 logged-in user. See docs/staff/console.md.
 """
+
+from kibubu_shared.process.extras import advise_if_run_as_program
+
+advise_if_run_as_program()

@@ -11,6 +11,7 @@ import json
 import shlex
 import sys
 from importlib import metadata
+from types import TracebackType
 from typing import Any
 
 MAIN_DISTRIBUTION, HOST_DISTRIBUTION = "kibubu", "kibubu-host"
@@ -51,10 +52,14 @@ OF_SERVICE = {
 OF_LOCAL_CLUSTER = ("node", "edge", "fraud")
 # A library can belong to several extras. The module that tried to import it decides which extra is suggested.
 _OF_CODE = {
-    "kibubu_shared.admin.reports.statement_pdf": "pdf", "fraud": "training", "node": "node", "console": "console",
+    "kibubu_shared.admin.reports.statement_pdf": "pdf", "fraud.serve": "sidecar", "fraud.review_page": "console",
+    "fraud": "training", "node": "node", "console": "console",
+    "ussd_edge": "edge", "api_edge": "edge", "connectors": "edge",
 }  # fmt: skip
 _LIBRARY_OF_MODULE = {
+    "argon2": "argon2-cffi",
     "fpdf": "fpdf2",
+    "opentelemetry": "opentelemetry-sdk",
     "nats": "nats-py",
     "pkcs11": "python-pkcs11",
     "mt940": "mt-940",
@@ -82,10 +87,25 @@ def advice(error: ModuleNotFoundError) -> str | None:
     return _how_to_install(helping[0]) if helping else None
 
 
+def advise_if_run_as_program() -> None:
+    """Make `python -m` print `advice` instead of a traceback. A package calls this in its `__init__.py`."""
+    print_traceback = sys.excepthook
+
+    def advise(kind: type[BaseException], error: BaseException, traceback: TracebackType | None) -> None:
+        if isinstance(error, ModuleNotFoundError) and (text := advice(error)):
+            sys.stderr.write(f"Error: {text}\n")
+        else:
+            print_traceback(kind, error, traceback)
+
+    if sys.argv[:1] == ["-m"]:  # Python sets this while it imports the packages of the module to run.
+        sys.excepthook = advise
+
+
 def _extras_of_importers(error: ModuleNotFoundError) -> list[str]:
     extras, step = [], error.__traceback__
     while step is not None:
-        importer = f"{step.tb_frame.f_globals.get('__name__')}."
+        names = step.tb_frame.f_globals  # Under `python -m`, only the module's spec has its real name.
+        importer = f"{getattr(names.get('__spec__'), 'name', names.get('__name__'))}."
         extras += [extra for code, extra in _OF_CODE.items() if importer.startswith(f"{code}.")]
         step = step.tb_next
     return extras

@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from cluster.host.services import SERVICES
 from cluster.operations import lifecycle
 from kibubu_shared.admin.layout import Launch, Layout, free_port_base
 from kibubu_shared.process.extras import OF_SERVICE
@@ -96,6 +97,18 @@ def test_a_command_says_which_extra_it_lacks(tmp_path, command, extras):
     printed = Person(with_extra(""), tmp_path).types(f"kibubu {command}", status=1)
     assert printed.endswith(f"-m pip install 'kibubu-host[{extras}] @ {wheel('kibubu-host').as_uri()}'\n")
     assert "Traceback" not in printed
+
+
+@pytest.mark.unhurried
+@pytest.mark.parametrize("installed", ["", "sidecar", "edge"])
+def test_a_service_says_which_extra_it_lacks(tmp_path, installed):
+    person, needed = Person(with_extra(installed), tmp_path), {"node.backup": "node", "fraud.review_page": "console"}
+    needed |= {one.module: OF_SERVICE[name] for name, one in SERVICES.items()}
+    for module, extra in needed.items():
+        if extra != installed:
+            printed = person.types(f"python -m {module} --config config.toml", status=1)
+            assert printed.endswith(f"pip install 'kibubu-host[{extra}] @ {wheel('kibubu-host').as_uri()}'\n"), module
+            assert "Traceback" not in printed
 
 
 @pytest.mark.unhurried

@@ -63,7 +63,7 @@ def test_an_image_runs_as_its_user_and_fails_a_command_that_needs_another_images
 
     assert output_of("id", "-u") == f"{USER_ID}\n"
     assert "Read-only file system" in output_of("touch", "/var/lib/kibubu/file", status=1)
-    assert "ModuleNotFoundError" in output_of(*COMPOSE["review"]["command"], status=1)
+    assert "this needs the extra [console]" in output_of(*COMPOSE["review"]["command"], status=1)
 
 
 @pytest.mark.unhurried
