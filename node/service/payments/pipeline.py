@@ -15,6 +15,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import compress
 from typing import cast
 
@@ -152,7 +153,7 @@ class PaymentPipeline:
         if not any(traced):
             return await self._through_inbox(requests)
         others = [one for one, is_traced in zip(requests, traced, strict=True) if not is_traced]
-        parts = self._through_inbox(others), self._as_orders([*compress(requests, traced)])
+        parts = partial(self._through_inbox, others), partial(self._as_orders, [*compress(requests, traced)])
         both = await asyncio.gather(*map(for_same_actor, parts))
         replies = iter(both[False]), iter(both[True])
         return [next(replies[is_traced]) for is_traced in traced]

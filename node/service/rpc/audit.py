@@ -94,7 +94,10 @@ def current_actor() -> Actor | None:
 
 
 def for_same_actor(work: Callable[[], Awaitable[T]]) -> Coroutine[Any, Any, T]:
-    """Wrap work for a new task, so that its submissions are attributed to the current call's person."""
+    """Wrap work for a new task, so that its submissions are attributed to the current call's person.
+
+    `work` is called within the task, because a task that is cancelled before it starts would never await a coroutine.
+    """
     actor = current_actor()
 
     async def run() -> T:
