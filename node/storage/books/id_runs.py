@@ -41,7 +41,7 @@ from node.storage.disk.checksums import DamagedDataError, add_checksum, verified
 
 CHUNK_IDS = 1_020  # fills almost six LMDB pages; a false positive of the filter reads one chunk
 MERGE_RUNS = 8
-MERGED_IDS_MAX = 4 << 20  # the most IDs merged within one checkpoint
+MERGED_IDS_MAX = 4 << 20  # the most IDs in one merge; a checkpoint that has merged this many starts no other
 GROWN_IDS_MAX = 64 << 20  # the most merged over many checkpoints; their filter is a value of 100 MB
 GROWN_PER_ID = 4  # IDs merged incrementally for each new ID; more than the times that an ID is merged
 FILTER_BITS_PER_ID = 16
@@ -186,7 +186,8 @@ def write(
 ) -> Directory:
     """Add a run, do the merges that are due, delete previously merged runs, and return the new directory.
 
-    With `defers_merges`, a merge starts only when its size class has twice the usual number of runs.
+    With `defers_merges`, a merge starts only when its size class has twice the usual number of runs. Set it
+    during a long read, which would keep the merged runs' pages from being reused.
     """
     runs_min = 2 * MERGE_RUNS if defers_merges else MERGE_RUNS
     for number in directory.dead:
@@ -196,7 +197,7 @@ def write(
     if len(refs):
         runs.append(_write_run(txn, databases, number, len(refs), [_in_order(ids, refs)]))
         number += 1
-        while group := _ripe(runs, growing, runs_min):
+        while sum(run.count for run in dead) < MERGED_IDS_MAX and (group := _ripe(runs, growing, runs_min)):
             merged = _merged([_chunks(txn, databases, run) for run in group])
             runs = [run for run in runs if run not in group]
             runs.append(_write_run(txn, databases, number, sum(run.count for run in group), merged))
@@ -257,7 +258,7 @@ def check_chunk(key: Any, value: Any) -> None:
 
 
 def _ripe(runs: Sequence[Run], growing: GrowingRun | None, runs_min: int) -> list[Run]:
-    """Return the eight oldest runs of one size class that can be merged within one checkpoint, or an empty list."""
+    """Return a size class's eight oldest runs, if it has `runs_min` runs and those eight fit in one merge."""
     taken = growing.sources if growing is not None else ()
     for of_class in _classes(run for run in runs if run not in taken):
         group = of_class[:MERGE_RUNS]

@@ -92,6 +92,16 @@ def test_deferred_runs_are_merged_although_together_they_exceed_one_merge(index,
     assert index.all() == known
 
 
+def test_a_backlog_of_merges_is_spread_over_checkpoints(index, monkeypatch) -> None:
+    runs = []
+    for checkpoint in range(27):
+        monkeypatch.setattr(id_runs, "MERGED_IDS_MAX", 80 if checkpoint >= 24 else 1)
+        index.add({number: number for number in range(10 * checkpoint + 1, 10 * checkpoint + 11)})
+        runs.append(len(index.directory.runs))
+    assert runs[-4:] == [24, 18, 12, 6]
+    assert index.all() == {number: number for number in range(1, 271)}
+
+
 @pytest.mark.parametrize("kind", [in_order, anyhow, near_the_edges])
 def test_every_id_is_found_and_no_other(index: Index, kind: Callable[[random.Random, int], int]) -> None:
     chance, known = random.Random(5), {}
