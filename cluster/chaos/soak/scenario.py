@@ -120,9 +120,9 @@ class ResourceMonitor(Monitor):
     def _readings(self, name: str) -> Iterable[tuple[str, str, float]]:
         if (process := processes.find_process(self._layout.pid_file(name))) is None:
             return
-        self.pids[name].add(process.pid)
         workers = process.children()[:1] if name == REVIEW else []
         for label, one in zip((name, COMPLIANCE), (process, *workers), strict=False):
+            self.pids[label].add(one.pid)
             yield label, MEMORY, anonymous_bytes(one) / 2**20
             yield label, OPEN_FILES, one.num_fds()
         if name in NODE_IDS:
@@ -234,6 +234,7 @@ class Soak:
         own, sent, days = [*filter(self.is_own, events)], self._traffic, max(self._day - self._first_day + 1, 0)
         payees, payers = ([self._numbers[one] for one in some] for some in (traffic.PAYEES, traffic.STANDING_PAYERS))
         kills = Counter(one.target for one in report.events if one.fault.endswith(("-killed", "next-day")))
+        kills[COMPLIANCE] = kills[REVIEW]
         report.problems += [
             *self._problems,
             *self._journeys.problems,
@@ -257,6 +258,8 @@ class Soak:
         report.levels = [*map(str, levels)]
         if self._seconds >= JUDGED_FROM_S:
             report.problems += [f"does not level off: {one}" for one in levels if one.keeps_growing]
+            if COMPLIANCE not in self._monitor.pids:
+                report.problems.append("the compliance worker never started")
         else:
             report.levels.append(f"these levels are not judged, because the run is shorter than {JUDGED_FROM_S:,} s")
 

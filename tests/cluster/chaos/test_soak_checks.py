@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import time
+from subprocess import PIPE, Popen
+
+import psutil
 import pytest
 
 from cluster.chaos.checker.payments import PaymentEvent, State
 from cluster.chaos.soak import evidence
 from cluster.chaos.soak.evidence import Payout, UtilityBill
-from cluster.chaos.soak.scenario import MEMORY, OPEN_FILES, UNUSED_SPACE, check_restarts, level_of
+from cluster.chaos.soak.scenario import MEMORY, OPEN_FILES, UNUSED_SPACE, ResourceMonitor, check_restarts, level_of
+from kibubu_shared.admin.layout import REVIEW, Layout
+from kibubu_shared.admin.nodes import processes
 
 PAYER, PAYEE, AMOUNT, FEE = 1, 2, 1_000, 50
 
@@ -82,6 +88,17 @@ def test_a_leak_is_found_and_a_cache_that_fills_is_not(resource) -> None:
 def test_a_crash_is_found_although_the_process_was_restarted() -> None:
     (problem,) = check_restarts({"n1": {1, 2}, "n2": {3, 4}, "sms": {5}}, {"n2": 1})
     assert problem.startswith("n1 was restarted")
+
+
+def test_the_consoles_child_is_watched_as_the_compliance_worker(tmp_path, monkeypatch) -> None:
+    with Popen(["sh", "-c", "sh -c 'echo $$; exec cat'; exit"], stdin=PIPE, stdout=PIPE) as console:
+        worker_pid = int(console.stdout.readline())
+        monkeypatch.setattr(processes, "find_process", lambda _: psutil.Process(console.pid))
+        with ResourceMonitor(Layout(home=tmp_path, port_base=0), [REVIEW]) as monitor:
+            monitor._sample()
+    assert monitor.pids == {REVIEW: {console.pid}, "compliance": {worker_pid}}
+    levels = monitor.levels(time.monotonic() - 600)
+    assert [one.resource for one in levels if one.process == "compliance"] == [MEMORY, OPEN_FILES]
 
 
 @pytest.mark.parametrize("reserved", [1, 2])
