@@ -312,8 +312,8 @@ def _program(services: list[Service], root: Path) -> Iterator[Finding]:
         yield Finding(PROBLEM, "program", "is not readable by the services' users", f"chmod -R a+rX {release.parent}")
     for service in services:
         extra = extras.OF_SERVICE[service.name]
-        if lacking := extras.missing(extra):
-            text = f"{service.name} lacks {', '.join(lacking)}"
-            yield Finding(PROBLEM, "program", text, f"install the wheel again, with the extra [{extra}]")
+        if remedy := extras.lacking(extra):
+            text = f"{service.name} lacks {', '.join(extras.missing(extra))}"
+            yield Finding(PROBLEM, "program", text, remedy.replace("\n  ", " "))
         elif service.name in refusals:
             yield Finding(PROBLEM, "program", refusals[service.name], f"correct it in the plan, {_MAKE}")

@@ -20,6 +20,7 @@ from cluster.host.bundle import Manifest
 from cluster.host.checking import OK, PROBLEM, WARNING
 from cluster.host.services import NODE
 from kibubu_shared.admin.layout import free_port_base
+from kibubu_shared.process import extras
 from tests.cluster.host.plans import PLAN, install, made, run
 
 MANIFEST = Manifest(1, "kibubu-ug", "", "a", {"a": "a.example.org"}, {"b": "b.example.org:7113"}, [], {})
@@ -126,3 +127,11 @@ def test_a_port_may_be_held_by_its_own_service(tmp_path: Path) -> None:
         address = f"127.0.0.1:{int(process.stdout.readline())}"
         assert not checking.check_port(dataclasses.replace(NODE, module="listener"), address)
         assert checking.check_port(NODE, address)
+
+
+def test_a_missing_extra_is_reported_with_the_command_that_installs_it(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(releases, "examine", lambda *_: ({}, None))
+    monkeypatch.setitem(extras.LIBRARIES, "node", ("lmdb", "absent-library"))
+    (finding,) = checking._program([NODE], tmp_path)
+    assert (finding.level, finding.text) == (PROBLEM, "node lacks absent-library")
+    assert finding.remedy == "this needs the extra [node]; install it in the checkout: make setup"
