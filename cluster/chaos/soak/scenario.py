@@ -94,6 +94,12 @@ def level_of(process: str, resource: str, series: Series, start_s: float, end_s:
     return Level(process, resource, highest(1), highest(2))
 
 
+def check_levels(levels: Sequence[Level]) -> Iterator[str]:
+    yield from (f"does not level off: {one}" for one in levels if one.keeps_growing)
+    if not any(one.process == COMPLIANCE and one.last for one in levels):
+        yield "the compliance worker did not run in the last third"
+
+
 def check_restarts(pids: Mapping[str, set[int]], kills: Mapping[str, int]) -> Iterator[str]:
     """Yield a problem for each process that was restarted more often than it was killed, which means a crash."""
     for name, seen in pids.items():
@@ -257,9 +263,7 @@ class Soak:
         levels = self._monitor.levels(self._start_s)
         report.levels = [*map(str, levels)]
         if self._seconds >= JUDGED_FROM_S:
-            report.problems += [f"does not level off: {one}" for one in levels if one.keeps_growing]
-            if COMPLIANCE not in self._monitor.pids:
-                report.problems.append("the compliance worker never started")
+            report.problems += check_levels(levels)
         else:
             report.levels.append(f"these levels are not judged, because the run is shorter than {JUDGED_FROM_S:,} s")
 

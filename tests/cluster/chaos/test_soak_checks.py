@@ -11,7 +11,15 @@ import pytest
 from cluster.chaos.checker.payments import PaymentEvent, State
 from cluster.chaos.soak import evidence
 from cluster.chaos.soak.evidence import Payout, UtilityBill
-from cluster.chaos.soak.scenario import MEMORY, OPEN_FILES, UNUSED_SPACE, ResourceMonitor, check_restarts, level_of
+from cluster.chaos.soak.scenario import (
+    MEMORY,
+    OPEN_FILES,
+    UNUSED_SPACE,
+    ResourceMonitor,
+    check_levels,
+    check_restarts,
+    level_of,
+)
 from kibubu_shared.admin.layout import REVIEW, Layout
 from kibubu_shared.admin.nodes import processes
 
@@ -99,6 +107,12 @@ def test_the_consoles_child_is_watched_as_the_compliance_worker(tmp_path, monkey
     assert monitor.pids == {REVIEW: {console.pid}, "compliance": {worker_pid}}
     levels = monitor.levels(time.monotonic() - 600)
     assert [one.resource for one in levels if one.process == "compliance"] == [MEMORY, OPEN_FILES]
+
+
+@pytest.mark.parametrize(("ran_s", "growth", "problems"), [(90, 0, 0), (90, 1, 1), (50, 0, 1), (0, 0, 1)])
+def test_a_compliance_worker_that_stops_or_leaks_is_found(ran_s, growth, problems) -> None:
+    series = [(at_s, 50 + growth * at_s) for at_s in range(ran_s)]
+    assert len(list(check_levels([level_of("compliance", MEMORY, series, 0, 90)]))) == problems
 
 
 @pytest.mark.parametrize("reserved", [1, 2])
