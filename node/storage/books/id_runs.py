@@ -258,7 +258,7 @@ def check_chunk(key: Any, value: Any) -> None:
 
 
 def _ripe(runs: Sequence[Run], growing: GrowingRun | None, runs_min: int) -> list[Run]:
-    """Return a size class's eight oldest runs, if it has `runs_min` runs and those eight fit in one merge."""
+    """Return the eight oldest runs of a class with at least `runs_min`, if they fit in one merge, or an empty list."""
     taken = growing.sources if growing is not None else ()
     for of_class in _classes(run for run in runs if run not in taken):
         group = of_class[:MERGE_RUNS]
