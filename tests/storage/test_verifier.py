@@ -1,9 +1,8 @@
 """A running node's ledger is verified in a child process, which reports the same and never outlives its use."""
 
-import os
-import subprocess
 import sys
 from contextlib import closing
+from subprocess import PIPE, STDOUT, Popen
 
 import msgspec
 import psutil
@@ -82,8 +81,18 @@ def test_a_node_whose_installed_rules_have_changed_verifies_with_its_own(store, 
     assert verify_ledger(store, lambda: False, 0).ok
 
 
-def test_the_child_ends_with_its_node(tmp_path):
-    os.mkfifo(tmp_path / "data.mdb")  # Opening it blocks, so the child never finishes.
-    task = msgspec.json.encode(verifier._Task(str(tmp_path), 1 << 20, RowBound(), 0, DEFAULT_OPERATOR))
-    done = subprocess.run([sys.executable, "-m", verifier.__name__, task], input=b"", capture_output=True, check=False)
-    assert (done.returncode, done.stdout, done.stderr) == (1, b"", b"")
+SLOW_CHILD = """
+import runpy, time
+from node.storage.books import verify
+verify.verify_history = lambda *_: print("replaying", flush=True) or time.sleep(60)
+runpy.run_module("node.storage.verifier", run_name="__main__", alter_sys=True)
+"""
+
+
+def test_the_child_ends_with_its_node(store):
+    task = verifier._Task(str(store.database.folder), store.database.map_bytes(), RowBound(), 0, DEFAULT_OPERATOR)
+    command = [sys.executable, "-c", SLOW_CHILD, msgspec.json.encode(task)]
+    with Popen(command, stdin=PIPE, stdout=PIPE, stderr=STDOUT) as child:
+        assert child.stdout.readline() == b"replaying\n"
+        child.stdin.close()
+        assert (child.stdout.read(), child.wait()) == (b"", 1)
