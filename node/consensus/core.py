@@ -114,7 +114,7 @@ class SafeRaft:
             send=self.elections.send_after_sync,
             lead_won=self.leader.take_office,
             lead_lost=self.leader.leave_office,
-            heartbeat=self.leader.heartbeat,
+            heartbeat=self.leader.heartbeat_if_idle,
             apply=self.applier.apply_committed,
             compact=self.compactor.compact_if_due,
         )
@@ -152,7 +152,7 @@ class SafeRaft:
         term = raft.term()
         self.acks.flush(term)
         leader.settle()
-        self.sync_counts.broadcast_if_due(term)
+        self.sync_counts.broadcast_if_due(term, raft.leader_id())
         self.clocks.broadcast_if_due(term)
         self.states.broadcast_if_due(term, raft.applied_index())
         if raft.is_leader():
@@ -198,15 +198,18 @@ class SafeRaft:
         self.clocks.send_to(peer, self.raft.term())  # the peer needs this reading before it can be elected
         self.replicator.connected(peer)
         self.states.connected(peer)
-        self.sync_counts.connected()
+        self.sync_counts.links_changed()
 
     def disconnected(self, peer: str) -> None:
         self.raft.bind_thread()
         self._short_until = 0.0
         self.elections.disconnected(peer)
         self.replicator.disconnected(peer)
+        self.sync_counts.links_changed()
 
     def _receive(self, peer: str, message: Message) -> None:
+        if isinstance(message, (Append, AppendReply)) and message.syncs:
+            self.sync_counts.on_syncs(message.syncs)
         if isinstance(message, Syncs):  # these three messages are valid in any term
             self.sync_counts.on_syncs(message)
         elif isinstance(message, WallClock):

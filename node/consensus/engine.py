@@ -44,7 +44,7 @@ from node.consensus.interfaces import (
     SpaceLevel,
     room_enough,
 )
-from node.consensus.messages import MalformedFrameError, Message, decode, encode
+from node.consensus.messages import Append, AppendReply, MalformedFrameError, Message, decode, encode
 from node.consensus.proposals import Proposal
 from node.consensus.state_comparison import KeptHash
 from node.ledger import ruleset
@@ -365,6 +365,8 @@ class RaftEngine:
         self._wakeup.set()
 
     def _send(self, peer_id: str, message: Message) -> bool:
+        if isinstance(message, (Append, AppendReply)) and self._rules_known.get(peer_id, 0) >= ruleset.ATOMIC_GROUPS:
+            self.core.sync_counts.attach(peer_id, message)
         return self._transport.send(peer_id, encode(message))
 
     def _is_full(self, size: int) -> bool:

@@ -201,6 +201,15 @@ class Leader:
     def heartbeat(self) -> None:
         self.replicate(everyone=True)
 
+    def heartbeat_if_idle(self) -> None:
+        """Send a heartbeat, unless every peer has recently been sent another Append, which has the same effect."""
+        left_s = self._replicator.all_contacted_at() + self._config.heartbeat_s - self._clock.monotonic()
+        if left_s > 0:
+            self._offer_snapshots()
+            self._raft.postpone_heartbeat(left_s)
+        else:
+            self.heartbeat()
+
     def catch_up(self) -> None:
         if self._replicator.needs_disk():
             self._replicator.catch_up(self._view())

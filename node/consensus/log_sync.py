@@ -5,15 +5,18 @@ Votes and acknowledgements are held back until the log is synced, because each a
 
 from __future__ import annotations
 
+import math
 from operator import itemgetter
 
 from node.consensus.contract import Clock
 from node.consensus.interfaces import ConsensusConfig, RaftLog, SpaceLevel
-from node.consensus.messages import AppendReply, Message, Send, Syncs
+from node.consensus.messages import Append, AppendReply, Message, Send, Syncs
 from node.storage.journal.member import PeerRun, ProcessRun
 
 SYNC_WEIGHT = 0.2  # the weight of the newest sync in the moving average
 SYNC_US_MAX = 0xFFFF_FFFF
+ATTACH_EVERY_S = 0.01  # the least time between two sync counts that are attached to a peer's Appends
+AMONG_FOLLOWERS_S = 1.0  # between two followers' own exchanges of sync counts, which the leader relays sooner
 
 
 class DiskHealth:
@@ -59,32 +62,47 @@ class SyncCounts:
     """Exchanges each node's count of journal syncs, so that nodes can recognise an old copy of a peer's data folder.
 
     Each node broadcasts its own count and the counts that it knows of the others. A count is sent only after its sync
-    has completed, so no crash can undo it. Receivers store it with their next sync.
+    has completed, so no crash can undo it. Receivers store it with their next sync. A message costs far more than its
+    bytes, so the counts travel with Appends and their replies where possible.
     """
 
     def __init__(self, config: ConsensusConfig, log: RaftLog, clock: Clock, send: Send) -> None:
         self._config, self._log, self._clock, self._send = config, log, clock, send
         self._peers = tuple(config.other_peers())
-        self._broadcast_at = 0.0
-        self._sent: tuple[tuple[str, int, int, int], ...] = ()
+        self._sent: dict[str, tuple[tuple[str, int, int, int], ...]] = {}
+        self._current_at = dict.fromkeys(self._peers, -math.inf)  # when each peer last had the newest counts
+        self._relay: str | None = None  # the leader that last received them with a reply
 
-    def connected(self) -> None:
-        """Schedule another broadcast, because a newly connected peer may have missed the last one."""
-        self._sent = ()
+    def links_changed(self) -> None:
+        """Schedule another broadcast, because a peer may have missed the last one, or a lost leader its relay."""
+        self._sent, self._relay = {}, None
 
     def record_life(self, peer: str, seen: PeerRun) -> None:
         member = self._log.member
         if not member.is_outdated(peer, seen) and (updated := member.with_peer(peer, seen)) != member:
             self._log.set_member(updated)
 
-    def broadcast_if_due(self, term: int) -> None:
-        """Broadcast the counts if one has changed, at most once in each heartbeat interval."""
+    def attach(self, peer: str, message: Append | AppendReply) -> None:
+        """Add changed counts to a message. A reply always gets them, so the leader relays them within a heartbeat."""
         now = self._clock.monotonic()
-        if now < self._broadcast_at or (counts := self._counts()) == self._sent:
+        if isinstance(message, AppendReply):
+            self._relay = peer
+        elif now < self._current_at[peer] + ATTACH_EVERY_S:
             return
-        self._broadcast_at, self._sent = now + self._config.heartbeat_s, counts
+        self._current_at[peer], message.syncs = now, self._take_news(peer, message.term)
+
+    def broadcast_if_due(self, term: int, leader: str = "") -> None:
+        """Send changed counts to the peers to which no other message has carried them for a heartbeat interval."""
+        now = self._clock.monotonic()
         for peer in self._peers:
-            self._send(peer, Syncs(term, counts))
+            every_s = AMONG_FOLLOWERS_S if self._relay == leader != peer else self._config.heartbeat_s
+            if now >= self._current_at[peer] + every_s and (news := self._take_news(peer, term)):
+                self._current_at[peer] = now
+                self._send(peer, news)
+
+    def _take_news(self, peer: str, term: int) -> Syncs | None:
+        sent, self._sent[peer] = self._sent.get(peer, ()), self._counts()
+        return Syncs(term, self._sent[peer]) if self._sent[peer] != sent else None
 
     def on_syncs(self, message: Syncs) -> None:
         member = self._log.member

@@ -88,6 +88,7 @@ class Append:
     commit_index: int
     safe_index: int  # every configured node has stored the log up to here
     entries: list[tuple[int, bytes]]  # (term, data)
+    syncs: Syncs | None = None  # only for peers that support rules version 5; older ones would drop the frame
 
 
 @dataclass(slots=True)
@@ -100,6 +101,7 @@ class AppendReply:
     voter: bool = True  # False if the sender lost its disk and has not caught up, so this reply must not count
     room: int = 0  # the free-space level of the sender's disk
     sync_us: int = 0  # the sender's average sync time
+    syncs: Syncs | None = None  # as in Append
 
 
 @dataclass(frozen=True, slots=True)
@@ -247,8 +249,8 @@ def encode(message: Message) -> bytes:
             return _encode_append_reply(message)
         case SnapshotChunk(term, digest, offset, data):
             return _SNAPSHOT_CHUNK_FORM.pack(_SNAPSHOT_CHUNK, term, digest, offset, crc32(data)) + data
-        case Syncs(term, counts):
-            return _encode_syncs(term, counts)
+        case Syncs():
+            return _encode_syncs(message)
     form, kind = _PLAIN_KINDS[type(message)]
     return form.pack(kind, *(getattr(message, field.name) for field in fields(message)))
 
@@ -258,11 +260,12 @@ def decode(frame: bytes) -> Message:
     if kind == _APPEND:
         return _decode_append(frame)
     if kind == _APPEND_REPLY:
-        _, term, read_round, prev_index, flags, match_index, sync_us = _unpack_whole(_APPEND_REPLY_FORM, frame)
+        _, term, read_round, prev_index, flags, match_index, sync_us = _unpack(_APPEND_REPLY_FORM, frame)
         if flags >> 2 > 2:
             raise MalformedFrameError(f"flags {flags:#x} are unknown in an append reply")
+        syncs = _decode_syncs(rest) if (rest := frame[_APPEND_REPLY_FORM.size :]) else None
         return AppendReply(
-            term, read_round, prev_index, bool(flags & 1), match_index, not flags & 2, flags >> 2, sync_us
+            term, read_round, prev_index, bool(flags & 1), match_index, not flags & 2, flags >> 2, sync_us, syncs
         )
     if kind == _SNAPSHOT_CHUNK:
         _, term, digest, offset, crc = _unpack(_SNAPSHOT_CHUNK_FORM, frame)
@@ -294,14 +297,17 @@ def _encode_append(message: Append) -> bytes:
     for term, data in message.entries:
         parts.append(_ENTRY_FORM.pack(term, len(data)))
         parts.append(data)
+    if message.syncs:
+        parts.append(_encode_syncs(message.syncs))
     return b"".join(parts)
 
 
 def _encode_append_reply(reply: AppendReply) -> bytes:
     flags = reply.success | (not reply.voter) << 1 | reply.room << 2
-    return _APPEND_REPLY_FORM.pack(
+    frame = _APPEND_REPLY_FORM.pack(
         _APPEND_REPLY, reply.term, reply.read_round, reply.prev_index, flags, reply.match_index, reply.sync_us
     )
+    return frame + _encode_syncs(reply.syncs) if reply.syncs else frame
 
 
 def _decode_append(frame: bytes) -> Append:
@@ -317,20 +323,21 @@ def _decode_append(frame: bytes) -> Append:
             raise MalformedFrameError("append ends inside an entry")
         entries.append((entry_term, frame[at : at + length]))
         at += length
-    if at != end:
-        raise MalformedFrameError("append is longer than its entries")
-    return Append(term, read_round, prev_index, prev_term, commit_index, safe_index, entries)
+    syncs = _decode_syncs(frame[at:]) if at < end else None
+    return Append(term, read_round, prev_index, prev_term, commit_index, safe_index, entries, syncs)
 
 
-def _encode_syncs(term: int, counts: tuple[tuple[str, int, int, int], ...]) -> bytes:
-    parts = [_SYNCS_FORM.pack(_SYNCS, term, len(counts))]
-    for node, *numbers in counts:
+def _encode_syncs(message: Syncs) -> bytes:
+    parts = [_SYNCS_FORM.pack(_SYNCS, message.term, len(message.counts))]
+    for node, *numbers in message.counts:
         parts += [_COUNT_FORM.pack(len(node.encode()), *numbers), node.encode()]
     return b"".join(parts)
 
 
 def _decode_syncs(frame: bytes) -> Syncs:
-    _, term, count = _unpack(_SYNCS_FORM, frame)
+    kind, term, count = _unpack(_SYNCS_FORM, frame)
+    if kind != _SYNCS:
+        raise MalformedFrameError(f"only sync counts may follow a message, not kind {kind}")
     counts = []
     at = _SYNCS_FORM.size
     for _ in range(count):

@@ -50,6 +50,7 @@ class Progress:
     in_flight: deque[tuple[int, int, float]] = field(default_factory=deque)  # (last index, bytes, time sent)
     in_flight_bytes: int = 0
     round_trip_s: float = 0.0  # from sending entries to their acknowledgement, as a moving average
+    sent_at: float = -math.inf  # when it was last sent any Append
     sent_all_at: float = -math.inf  # when it was last sent entries up to the end of the log
     held_until: float = 0.0  # a spare peer receives no entries before this time; 0 if it is not spare
 
@@ -151,6 +152,10 @@ class Replicator:
             and progress.in_flight_bytes < self._config.window_bytes
             and len(progress.in_flight) < IN_FLIGHT_MAX
         )
+
+    def all_contacted_at(self) -> float:
+        """Return the latest time since which every connected peer has been sent an Append."""
+        return min([one.sent_at for one in self.peers.values() if one.connected], default=-math.inf)
 
     def all_know(self, commit_index: int) -> bool:
         """Return whether every up-to-date peer has already been sent this commit index."""
@@ -296,5 +301,5 @@ class Replicator:
         if not self._send_message(peer, message):
             progress.probe(progress.match_index + 1)
             return False
-        progress.commit_sent = view.commit_index
+        progress.commit_sent, progress.sent_at = view.commit_index, self._clock.monotonic()
         return True

@@ -17,6 +17,7 @@ from node.consensus.contract import LogEntry, ProposalOutcome, ProposalStatus
 from node.consensus.core import SafeRaft
 from node.consensus.engine import RaftEngine
 from node.consensus.interfaces import ConsensusConfig, FatalRaftError, InstallSnapshotNow, SnapshotInfo, TransportEvents
+from node.ledger import ruleset
 from node.storage.journal.member import Member
 
 Stored = tuple[tuple[tuple[int, bytes], ...], int, int, int, str, int, Member]
@@ -358,8 +359,9 @@ class Cluster:
         )
         for other, engine in self.engines.items():
             if other != node:
-                engine.connected(node)
-                self.engines[node].connected(other)
+                for one, peer in ((engine, node), (self.engines[node], other)):
+                    one.knows_rules(peer, ruleset.NEWEST)
+                    one.connected(peer)
 
     def isolate(self, *nodes: str) -> None:
         """Silently: both sides still believe in the connection."""

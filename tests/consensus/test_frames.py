@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from dataclasses import replace
 
 import pytest
 
@@ -71,6 +72,16 @@ def test_every_cut_and_every_excess_is_refused(message: Message) -> None:
             decode(frame[:length])
     with pytest.raises(MalformedFrameError):
         decode(frame + b"\0")
+
+
+@pytest.mark.parametrize("message", [one for one in MESSAGES if isinstance(one, Append | AppendReply)])
+def test_only_whole_sync_counts_may_follow_a_message(message) -> None:
+    plain, carrier = encode(message), replace(message, syncs=Syncs(7, (("n1", 0, 1, BIG),)))
+    assert decode(frame := encode(carrier)) == carrier
+    cut = [frame[:length] for length in range(len(plain) + 1, len(frame))]
+    for damaged in (*cut, frame + b"\0", plain + b"\0" + frame[len(plain) + 1 :]):
+        with pytest.raises(MalformedFrameError):
+            decode(damaged)
 
 
 def test_rubbish_is_refused() -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from collections import Counter
 from collections.abc import Callable, Sequence
+from itertools import permutations
 
 import pytest
 
@@ -12,8 +13,10 @@ from node.consensus.contract import LogEntry, ProposalStatus
 from node.consensus.core import SHORT_ROUNDS_S_MAX
 from node.consensus.engine import INLINE_BYTES_MAX, INLINE_SYNC_US_MAX
 from node.consensus.leader import COMMIT_NOTICE_S
-from node.consensus.messages import Append, AppendReply, decode, encode
+from node.consensus.messages import Append, AppendReply, Syncs, decode, encode
 from node.consensus.replication import OVERDUE_S, SPARE_HOLD_S
+from node.ledger import ruleset
+from node.storage.journal.member import PeerRun
 from tests.consensus.harness import Cluster
 from tests.consensus.test_guards import Alone, entries
 
@@ -56,6 +59,38 @@ def test_an_entry_costs_messages_and_syncs_on_a_majority_only(ids: str) -> None:
     kinds = Counter(type(decode(frame)) for transport in cluster.transports.values() for _, frame in transport.sent)
     assert kinds[Append] + kinds[AppendReply] <= 1.1 * ENTRIES * 2 * (majority - 1)
     assert sum(disk.syncs for disk in cluster.disks.values()) - syncs_before <= 1.1 * ENTRIES * majority
+
+
+def test_steady_entries_need_no_heartbeats_and_no_replies_to_commit_notices() -> None:
+    cluster, leader = busy_cluster()
+    cluster.run(1.0)
+    for transport in cluster.transports.values():
+        transport.sent.clear()
+    for _ in range(100):
+        commit_in_turn(cluster, leader, 1)
+        cluster.run(0.06)
+    kinds = Counter(type(decode(frame)) for transport in cluster.transports.values() for _, frame in transport.sent)
+    assert (kinds[Append], kinds[AppendReply]) == (400, 200)
+    assert kinds[Syncs] <= 20
+
+
+@pytest.mark.parametrize(("rules", "heartbeats"), [(ruleset.ATOMIC_GROUPS - 1, 2), (ruleset.NEWEST, 1)])
+def test_every_node_learns_the_sync_counts_in_a_form_that_its_release_reads(rules, heartbeats) -> None:
+    cluster, leader = busy_cluster()
+    pairs = list(permutations(cluster.ids, 2))
+    for node, peer in pairs:
+        cluster.engines[node].introduced(peer, PeerRun(cluster.logs[peer].member.life, 1, 0), voter=True)
+        cluster.engines[node].knows_rules(peer, rules)
+        cluster.engines[node].connected(peer)
+        cluster.transports[node].sent.clear()
+    for _ in range(5):
+        commit_in_turn(cluster, leader, 3)
+        cluster.run(SPARE_HOLD_S + 0.005)
+        synced = {node: log.syncs for node, log in cluster.logs.items()}
+        cluster.run(heartbeats * 0.082)
+        assert all(cluster.logs[node].member.peers[peer].syncs >= synced[peer] for node, peer in pairs)
+    sent = [decode(frame) for transport in cluster.transports.values() for _, frame in transport.sent]
+    assert any(getattr(one, "syncs", None) for one in sent) == (rules == ruleset.NEWEST)
 
 
 def test_a_slow_network_does_not_make_every_acknowledgement_overdue() -> None:
