@@ -209,8 +209,9 @@ class PayKind(OrderKind):
         return self._paying.advance(operation, transaction.payee.account_number)
 
     def _answered(self, draft: Draft, operation: pb.Operation) -> Next | None:
-        leg = self._view.store.lookup_transfer(stored.number_of(operation.operation_id))
-        if leg is not None:
+        if draft.woken and (payment := draft.payments.get(operation.operation_id)) is not None:
+            return self._paying.settle(operation, payment)
+        if (leg := self._view.store.lookup_transfer(stored.number_of(operation.operation_id))) is not None:
             return self._paying.settle(operation, self._view.history.payment_of(leg))
         if status := self._requests.refusal(operation.operation_id):
             raise refused_by(status)

@@ -46,19 +46,18 @@ def _looked_up(store: LedgerStore, record: Named) -> list[Party]:
     return [one for one in _parties(record) if (number := one.account_number) and is_looked_up(store, number)]
 
 
-def without_names(store: LedgerStore, record: N) -> N:
-    """Return the record as it is stored. The argument is not changed."""
-    copy = type(record)()
-    copy.CopyFrom(record)  # type: ignore[arg-type]
-    for party in _looked_up(store, copy):
-        party.name = ""
-    if (
-        isinstance(copy, Operation)
-        and copy.HasField("account")
-        and is_looked_up(store, copy.account.party.account_number)
-    ):
-        copy.account.name = ""
-    return copy
+def remove_names(store: LedgerStore, record: N) -> N:
+    """Remove the customers' names from a record, and return it."""
+    for party in _parties(record):
+        if party.name and is_looked_up(store, party.account_number):
+            party.name = ""
+    if isinstance(record, Operation) and _shows_customer(store, record):
+        record.account.name = ""
+    return record
+
+
+def _shows_customer(store: LedgerStore, operation: Operation) -> bool:
+    return operation.HasField("account") and is_looked_up(store, operation.account.party.account_number)
 
 
 def current_name(view: LedgerView, party: Party) -> str:
@@ -70,11 +69,7 @@ def add_names(view: LedgerView, record: N) -> N:
     """Put the customers' current names into a record, and return it. They replace any that were stored."""
     for party in _looked_up(view.store, record):
         party.name = view.parties.name_of(party.account_number)
-    if (
-        isinstance(record, Operation)
-        and record.HasField("account")
-        and is_looked_up(view.store, record.account.party.account_number)
-    ):
+    if isinstance(record, Operation) and _shows_customer(view.store, record):
         record.account.name = record.account.party.name
     return record
 

@@ -8,17 +8,26 @@ from __future__ import annotations
 import hashlib
 from bisect import bisect_left
 from collections.abc import Sequence
+from contextlib import suppress
+from copy import deepcopy
+from functools import cached_property, partial
 
 from kibubu.business.v1.operations_pb2 import STATE_PENDING, Operation
 from kibubu.business.v1.operations_pb2 import AccountOperationsPage as Page
 
+from node.ledger.records import OFFSET_BITS, reference_of
 from node.ledger.ruleset import SAFEGUARDS
 from node.service import sources
-from node.service.operations.personal_data import DETAILS, N, take_details, without_names
+from node.service.operations.personal_data import DETAILS, N, remove_names, take_details
+from node.service.payments.history import id_of
 from node.service.records.codecs import BYTES_KEY, TEXT_KEY, JsonRecord, plain_proto, versioned_json, versioned_proto
 from node.service.records.record_type import K, RecordType
 from node.service.records.transaction import Transaction
+from node.storage.archive.catalog import ArchiveError
+from node.storage.batch_codec import OpenBatch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
+from node.storage.books.memtable import id_key, id_words
+from node.storage.books.replies import stored_payment
 
 OPERATION = RecordType(
     "operation", BYTES_KEY, versioned_proto(Operation), is_finished=lambda one: one.state != STATE_PENDING
@@ -69,6 +78,16 @@ def of_payment(store: LedgerStore, payment: StoredPayment) -> Operation | None:
     return None
 
 
+def _paid_in(by_leg: dict[int, bytes], opened: OpenBatch) -> list[tuple[bytes, StoredPayment]]:
+    """Return the operations that an entry pays, each with its payment. `by_leg` maps references to operation IDs."""
+    start, payments = reference_of(opened.batch.position, 0), opened.entry.payments
+    return [
+        (by_leg[start + first], stored_payment(opened, at))
+        for at, first in enumerate(payments["first_transfer"].tolist())
+        if start + first in by_leg and payments["legs"].item(at)
+    ]
+
+
 class Draft(Transaction):
     """A transaction over operations, which can also hold the payment pipeline's claims.
 
@@ -81,13 +100,27 @@ class Draft(Transaction):
     def __init__(self, store: LedgerStore, now_ns: int, claims: set[int] | None = None) -> None:
         super().__init__(store, now_ns, AUTHOR)
         self._claims, self._claimed = claims if claims is not None else set(), set[int]()
+        self.woken: Sequence[bytes] = ()  # the operations that the batch is about to advance
+
+    @cached_property
+    def payments(self) -> dict[bytes, StoredPayment]:
+        """The payments of the woken operations, read together. An operation that is absent may still have one."""
+        store = self._store
+        with suppress(ArchiveError):  # The error must fail only the operation that needs the archive.
+            legs = store.references(id_words(id_key(number_of(one)) for one in self.woken)).tolist()
+            take = partial(_paid_in, dict(zip(legs, self.woken, strict=True)))
+            paid = [one for at in {leg >> OFFSET_BITS for leg in legs if leg} for one in store.from_entry(at, take)]
+            firsts = set(store.payment_references([id_of(one) for _, one in paid]))  # A reused ID has no effect.
+            return {key: one for key, one in paid if reference_of(one.position, one.offset) in firsts}
+        return {}
 
     def operation(self, operation_id: bytes) -> Operation | None:
         return self.read(OPERATION, operation_id) if len(operation_id) == ID_BYTES else None
 
     def put_operation(self, operation: Operation, *, if_changed: bool = False) -> None:
+        """Write an operation. This removes its customers' names, which `Operations.show` adds again."""
         put = self.put_if_changed if if_changed else self.put
-        put(OPERATION, operation.operation_id, without_names(self._store, operation))
+        put(OPERATION, operation.operation_id, remove_names(self._store, operation))
 
     def put_details(self, operation: Operation) -> None:
         """Move a new operation's personal details, if it has any, into their own record."""
@@ -96,7 +129,7 @@ class Draft(Transaction):
 
     def append_unnamed(self, record_type: RecordType[K, N], key: K, value: N) -> None:
         """Write a new version of a record, without the names of the customers in it."""
-        self.append(record_type, key, without_names(self._store, value))
+        self.append(record_type, key, remove_names(self._store, deepcopy(value)))
 
     def may_be_open(self, operation_id: bytes) -> bool:
         """Return False if the operation is known to have ended, without reading it."""

@@ -12,6 +12,7 @@ import logging
 import traceback
 from collections import Counter, OrderedDict
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
+from itertools import islice
 from typing import TypeVar
 
 from kibubu.business.v1.operations_pb2 import OpenOperationsPage
@@ -64,13 +65,13 @@ class OperationSchedule:
         self.backlog: Counter[str] = Counter()  # the number of running tasks, by business
         self.working: dict[bytes, asyncio.Task[None]] = {}
         self._on_due, self._on_error = on_due, on_error
-        self._woken: OrderedDict[bytes, None] = OrderedDict()
+        self.woken: OrderedDict[bytes, None] = OrderedDict()
         self._times_ns: dict[bytes, int] = {}
         self._heap: list[tuple[int, bytes]] = []  # may contain outdated times
         self._conditions: OrderedDict[bytes, Callable[[], bool]] = OrderedDict()
 
     def wake(self, operation_id: bytes) -> None:
-        self._woken[operation_id] = None
+        self.woken[operation_id] = None
         self._on_due()
 
     def retry(self, operation_id: bytes) -> None:
@@ -119,12 +120,12 @@ class OperationSchedule:
                 self._conditions[operation_id] = is_met
 
     def has_due(self, now_ns: int) -> bool:
-        return bool(self._woken or (self._heap and self._heap[0][0] <= now_ns))
+        return bool(self.woken or (self._heap and self._heap[0][0] <= now_ns))
 
     def take_due(self, now_ns: int) -> bytes | None:
         """Return the next due operation, or None. Woken operations come first, because a caller may be waiting."""
-        if self._woken:
-            return self._woken.popitem(last=False)[0]
+        if self.woken:
+            return self.woken.popitem(last=False)[0]
         while self.has_due(now_ns):
             time_ns, operation_id = heapq.heappop(self._heap)
             if self._times_ns.get(operation_id) == time_ns:
@@ -247,6 +248,7 @@ class OperationWriter(Writer[OperationBatch]):
         self._complete(calls)
 
     def _advance_due(self, draft: OperationBatch) -> None:
+        draft.woken = [one for one in islice(self.agenda.woken, ROUND_CHANGES_MAX) if one in self._open]
         for _ in range(ROUND_CHANGES_MAX):
             if draft.size_bytes >= ROUND_BYTES_MAX // 2 or (operation_id := self.agenda.take_due(draft.now_ns)) is None:
                 return

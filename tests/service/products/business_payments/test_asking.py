@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from operator import attrgetter
 
 import pytest
 from kibubu.business.v1 import operations_pb2 as pb
@@ -20,6 +21,7 @@ from node.service.operations.operation_limits import (
 )
 from node.service.payments.stages.intake import order_of
 from node.service.rpc.errors import NotAppliedError, QueueFullError
+from node.storage.archive.catalog import ArchiveError
 from tests.service.one_node import PIN, raw
 from tests.service.operations.instruments import asking, notices
 from tests.service.operations.shop import Context, Shop, SlowPayee, by_phone, ending, pay
@@ -50,6 +52,26 @@ async def test_it_is_paid_with_the_pin_and_once(shop: Shop) -> None:
     assert notice.pay_request.request.merchant_name == done.transaction.payee.name
     assert paid.payment.payment.reference == reference
     assert paid.payment.payment.original_payment_id == again.payment.payment.original_payment_id == done.operation_id
+
+
+@pytest.mark.parametrize("is_read_together", [True, False])
+async def test_requests_answered_in_one_entry_each_get_their_own_payment(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch, is_read_together: bool
+) -> None:
+    def unreadable(*_: object) -> None:
+        raise ArchiveError("unreadable")
+
+    payers = shop.town.parties([AccountKind.CUSTOMER] * 4, shillings=1_000)
+    amounts_minor = 10_000, 60_000, 500_000, 70_000
+    asked = [await shop.run(pay(one, shop.paybill, minor)) for one, minor in zip(payers, amounts_minor, strict=True)]
+    unused = "payments.history.PaymentHistory.payment_of" if is_read_together else "operations.stored._paid_in"
+    monkeypatch.setattr(f"node.service.{unused}", unreadable)
+    outcomes = await asyncio.gather(*map(shop.enter_pin, asked, ["0000", PIN, PIN, PIN]))
+    done = [await shop.later(one) for one in asked]
+    assert len({one.position for one in outcomes}) == 1
+    assert [*map(ending, done)] == ["wrong_pin", "completed", "insufficient_funds", "completed"]
+    facts = attrgetter("receipt", "amount_minor", "fee_minor", "payee_fee_minor")
+    assert [facts(one.transaction) for one in done[1::2]] == [*map(facts, outcomes[1::2])]
 
 
 @pytest.mark.parametrize("reason", ["declined", "wrong_pin", "insufficient_funds", "expired", "cancelled", "refused"])
