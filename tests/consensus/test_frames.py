@@ -77,7 +77,8 @@ def test_every_cut_and_every_excess_is_refused(message: Message) -> None:
 @pytest.mark.parametrize("message", [one for one in MESSAGES if isinstance(one, Append | AppendReply)])
 def test_only_whole_sync_counts_may_follow_a_message(message) -> None:
     plain, carrier = encode(message), replace(message, syncs=Syncs(7, (("n1", 0, 1, BIG),)))
-    assert decode(frame := encode(carrier)) == carrier
+    frame = encode(carrier)
+    assert decode(frame) == carrier
     cut = [frame[:length] for length in range(len(plain) + 1, len(frame))]
     for damaged in (*cut, frame + b"\0", plain + b"\0" + frame[len(plain) + 1 :]):
         with pytest.raises(MalformedFrameError):
