@@ -354,27 +354,27 @@ class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
     def _account(self, number: int, row: Int64s | None) -> pb.Account:
         if row is None:
             return pb.Account()
-        profile = self._store.profile(number)
-        balance = int(row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED])
+        profile, words = self._store.profile(number), row.tolist()
+        balance = words[Column.CREDITS_POSTED] - words[Column.DEBITS_POSTED]
         return pb.Account(
             account_number=number,
-            ledger=int(row[Column.LEDGER]),
-            kind=int(row[Column.KIND]),
-            flags=int(row[Column.FLAGS]),
-            overdraft_limit_minor=int(row[Column.OVERDRAFT_LIMIT]),
+            ledger=words[Column.LEDGER],
+            kind=words[Column.KIND],
+            flags=words[Column.FLAGS],
+            overdraft_limit_minor=words[Column.OVERDRAFT_LIMIT],
             balance_minor=balance,
-            available_minor=balance - int(row[Column.DEBITS_PENDING]),
-            debits_posted_minor=int(row[Column.DEBITS_POSTED]),
-            credits_posted_minor=int(row[Column.CREDITS_POSTED]),
-            debits_pending_minor=int(row[Column.DEBITS_PENDING]),
-            credits_pending_minor=int(row[Column.CREDITS_PENDING]),
-            create_time_ns=int(row[Column.CREATED_NS]),
+            available_minor=balance - words[Column.DEBITS_PENDING],
+            debits_posted_minor=words[Column.DEBITS_POSTED],
+            credits_posted_minor=words[Column.CREDITS_POSTED],
+            debits_pending_minor=words[Column.DEBITS_PENDING],
+            credits_pending_minor=words[Column.CREDITS_PENDING],
+            create_time_ns=words[Column.CREATED_NS],
             name=profile.name if profile else "",
             handles=[pb.Handle(key=key, value=value) for key, value in profile.handles] if profile else [],
-            pin_is_set=bool(np.any(row[Column.PIN_VERIFIER_0 : Column.PIN_VERIFIER_1 + 1])),
-            last_position=int(row[Column.LAST_REFERENCE]) >> OFFSET_BITS,
-            sim_swap_time_ns=(int(row[Column.TIER]) >> SIM_SHIFT) * 1_000_000_000,
-            freeze=freezes.freeze_of(self._store, number) if row[Column.FLAGS] & AccountFlag.FROZEN else None,
+            pin_is_set=any(words[Column.PIN_VERIFIER_0 : Column.PIN_VERIFIER_1 + 1]),
+            last_position=words[Column.LAST_REFERENCE] >> OFFSET_BITS,
+            sim_swap_time_ns=(words[Column.TIER] >> SIM_SHIFT) * 1_000_000_000,
+            freeze=freezes.freeze_of(self._store, number) if words[Column.FLAGS] & AccountFlag.FROZEN else None,
             owner_account=owner_of(self._store, number),
             usage=usage_of(row, self._store.tiers, max(self._time_ns(), self._store.last_timestamp_ns)),
         )
