@@ -9,10 +9,11 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import cache
 from itertools import compress, islice
+from typing import TypeVar
 
 from kibubu.raft.v1 import raft_pb2
 from kibubu.rails.v1 import rails_pb2 as pb
@@ -52,11 +53,20 @@ _STOPPED = "not sent: one of its accounts is frozen"  # also for a blocked party
 _FROZEN, _FLAGS = int(AccountFlag.FROZEN), int(Column.FLAGS)
 _PROPOSAL_MARK, _REPORT_MARK = PROPOSAL.wire_name, waiting.REPORTED.encode()
 _OPEN_OUTCOMES = (pb.OUTCOME_UNKNOWN, pb.OUTCOME_ACCEPTED)
+T = TypeVar("T")
 _Pending = Reserved | int  # a payment as the log shows it, or its ID
 
 
 def _stopped(progress: outgoing.Progress) -> outgoing.Progress:
     return replace(progress, state=OutgoingState.FAILED, send_time_ns=0, detail=_STOPPED)
+
+
+async def _shielded(work: Awaitable[T]) -> T:
+    """Finish the work even if the caller gives up. `asyncio.shield` would then log a lost leadership as an error."""
+    task = asyncio.ensure_future(work)
+    task.add_done_callback(lambda done: done.cancelled() or done.exception())
+    await asyncio.wait([task])
+    return task.result()
 
 
 class OutgoingEngine:
@@ -98,7 +108,7 @@ class OutgoingEngine:
 
     async def catch_up(self) -> None:
         """Bring the schedule up to date with the applied log, even if the caller gives up."""
-        await asyncio.shield(self._follow())
+        await _shielded(self._follow())
 
     async def _follow(self) -> None:
         async with self._following:
@@ -206,7 +216,7 @@ class OutgoingEngine:
         if not changes:
             self._refresh(payments)
             return set(), True
-        are_accepted = await asyncio.shield(submit() if author in (_CONNECTOR, _NODE) else for_same_actor(submit))
+        are_accepted = await _shielded(submit() if author in (_CONNECTOR, _NODE) else for_same_actor(submit))
         return set(compress(changes, are_accepted)), all(are_accepted)
 
     # --- the connectors' calls ----------------------------------------------------------------------------------------
@@ -425,7 +435,7 @@ class OutgoingEngine:
         await self._write(author, [payment], end)
         after = outgoing.standing_of(self._store, payment)
         if after.needs_booking:  # In its own task, so that the audit log does not name this person for other payments.
-            await asyncio.shield(self._book())
+            await _shielded(self._book())
         return after.progress.state is OutgoingState.FAILED
 
     async def _review_overdue(self) -> None:

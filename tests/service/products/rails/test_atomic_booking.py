@@ -1,5 +1,8 @@
 """A partner's final answer and its transfers are one atomic group."""
 
+import asyncio
+import gc
+
 import pytest
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec.structs import replace
@@ -30,6 +33,21 @@ async def test_refused_discount_does_not_keep_the_payer_waiting(node, exchange):
     node.set_flags(exchange.accounts["fees"], AccountFlag.FROZEN)
     assert await exchange.report(1, pb.OUTCOME_SETTLED, discount_minor=200) == pb.STATE_SETTLED
     assert exchange.money() == (PRICE_MINOR, PRICE_MINOR)
+
+
+async def test_write_that_fails_after_its_caller_gave_up_logs_nothing(exchange, monkeypatch, caplog):
+    async def submit(**_):
+        reporting.cancel()
+        await asyncio.wait([reporting])
+        has_failed.set()
+        raise exchange.leader.admission.not_leader()
+
+    monkeypatch.setattr(exchange.leader.admission, "submit", submit)
+    has_failed, reporting = asyncio.Event(), asyncio.create_task(exchange.report(1, pb.OUTCOME_SETTLED))
+    await has_failed.wait()
+    await asyncio.gather(reporting, asyncio.sleep(0), return_exceptions=True)
+    gc.collect()
+    assert not caplog.records
 
 
 def overtake_next_entry(exchange, state):
