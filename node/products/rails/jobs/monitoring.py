@@ -5,7 +5,7 @@ A balance is known from the ledger, and as the partner last reported it. Only th
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 
 from kibubu.rails.v1 import rails_pb2 as pb
@@ -90,16 +90,16 @@ class RailsMetrics(Collector):
         return names
 
     def _add_queues(self, pending: GaugeMetricFamily, oldest: GaugeMetricFamily, names: set[str], now_ns: int) -> None:
-        counts, since_ns = Counter[tuple[str, OutgoingState]](), dict.fromkeys(names, now_ns)
+        dues_ns = defaultdict[tuple[str, OutgoingState], list[int]](list)
         for entry in [*self._engine.schedule.entries.values()]:  # a copy, because this runs in another thread
-            standing, partner = entry.standing, entry.standing.payment.partner
-            if standing.is_pending and not standing.is_waiting(now_ns):
-                counts[partner, OutgoingState.NEEDS_REVIEW if standing.needs_review else standing.progress.state] += 1
-                since_ns[partner] = min(since_ns.get(partner, now_ns), standing.due_ns)
-        for partner, time_ns in since_ns.items():
-            oldest.add_metric([partner], (now_ns - time_ns) / 1e9)
+            if (one := entry.standing).is_pending and (entry.is_in_backlog or not one.is_waiting(now_ns)):
+                state = OutgoingState.NEEDS_REVIEW if one.needs_review else one.progress.state
+                dues_ns[one.payment.partner, state].append(one.due_ns)
+        for partner in names | {name for name, _ in dues_ns}:
+            since_ns = min(min([now_ns, *dues_ns[partner, state]]) for state in OutgoingState)
+            oldest.add_metric([partner], (now_ns - since_ns) / 1e9)
             for state in _PENDING:
-                pending.add_metric([partner, state], counts[partner, state])
+                pending.add_metric([partner, state], len(dues_ns[partner, state]))
 
 
 class Reported(JsonRecord, frozen=True, kw_only=True):
