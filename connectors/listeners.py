@@ -36,7 +36,8 @@ def callback_app(connector: Connector, metrics: Metrics) -> web.Application:
         if partner is None:
             return web.Response(status=404, text="There is no such partner.\n")
         try:
-            query = partner.adapter.read_callback(await asyncio.wait_for(request.read(), READ_S_MAX))
+            async with asyncio.timeout(READ_S_MAX):
+                query = partner.adapter.read_callback(await request.read())
         except (TimeoutError, ConnectionError, web.RequestPayloadError):
             query = None
         if query is None or len(query.provider_reference) > TEXT_LENGTH_MAX:

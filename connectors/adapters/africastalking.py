@@ -7,6 +7,7 @@ the payment goes to review.
 from __future__ import annotations
 
 import re
+from functools import cache
 from http import HTTPStatus
 from typing import Annotated, Any
 from urllib.parse import parse_qsl, urlencode
@@ -82,7 +83,7 @@ class AfricasTalking(Adapter):
     deliveries = frozenset({"airtime"})
 
     def __init__(self, http: ProviderHttp, table: AfricasTalkingTable, api_key: str) -> None:
-        self._http, self._url, self._username = http, URL(table.url), table.username
+        self._http, self._url_of, self._username = http, cache(URL(table.url).joinpath), table.username
         self._bare_failed_is_final, self._retries_max = table.bare_failed_is_final, table.retries_max
         self._headers = {"apiKey": api_key, "Accept": "application/json"}
 
@@ -92,7 +93,7 @@ class AfricasTalking(Adapter):
         form = urlencode({"username": self._username, "recipients": recipients, "maxNumRetry": self._retries_max})
         # Without a key, a second purchase of the same amount for the same number counts as a duplicate.
         headers = {"Idempotency-Key": claim.payment_id.hex(), "Content-Type": "application/x-www-form-urlencoded"}
-        return Request("POST", self._url / "version1/airtime/send", self._headers | headers, form.encode())
+        return Request("POST", self._url_of("version1/airtime/send"), self._headers | headers, form.encode())
 
     async def read_send(self, claim: pb.Claim, answer: Answer) -> Result:
         if answer.status == HTTPStatus.UNAUTHORIZED:
@@ -120,7 +121,7 @@ class AfricasTalking(Adapter):
         return read_status(claim, answer, bare_failed_is_final=self._bare_failed_is_final)
 
     async def _get(self, path: str, **query: str) -> Answer:
-        url = self._url / path % {"username": self._username, **query}
+        url = self._url_of(path).with_query(username=self._username, **query)
         return await self._http.call(Request("GET", url, self._headers))
 
     def read_callback(self, body: bytes) -> pb.QueryRequest | None:

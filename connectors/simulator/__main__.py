@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
 
+import uvloop
 from yarl import URL
 
 from connectors.adapter import OutboundTls, text_secret
@@ -105,7 +106,7 @@ async def serve(file: SimulatorFile, secret: str) -> None:
 def main() -> int:
     config, _ = begin("simulator", "python -m connectors.simulator", __doc__, load_config)
     try:
-        asyncio.run(until_stopped(serve(config.file, text_secret(config.file.secret_file, "secret_file"))))
+        uvloop.run(until_stopped(serve(config.file, text_secret(config.file.secret_file, "secret_file"))))
     except (ConfigError, OSError) as error:
         refuse("simulator", error)
     return 0
