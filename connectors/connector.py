@@ -9,7 +9,7 @@ import asyncio
 import logging
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from itertools import islice
 
@@ -21,7 +21,8 @@ from kibubu_client.errors import KibubuError
 from kibubu_shared.process.tasks import cancel_all
 
 NAMED_MAX = 2_000  # payments that callbacks have named and the leader has not yet received
-POLL_S = 0.1  # after a call that found less than a batch of work; each call costs the leader a few log entries
+POLL_S = 0.1
+BATCH_WAIT_S = 0.2  # for more work after less than a batch, because each call costs the cluster a round of Raft
 IDLE_CLAIMS = 6  # what a partner may get in one call if it had no work in the last one
 PAUSE_S = 1.0  # after the leader could not be reached
 STOP_GRACE_S = 30.0
@@ -36,17 +37,19 @@ class Connector:
         self._call_leader, self._clock = call_leader, clock
         self.partners = {partner.name: partner for partner in partners}
         self.calls: set[asyncio.Task[None]] = set()  # the sends, queries and look-ups that are running
-        self._unreported: list[tuple[pb.Claim, pb.Report]] = []
+        self._unreported: list[pb.Report] = []
+        self._reports_with_claims = False  # whether the leader recorded the reports of the last claim
         self._named: dict[bytes, pb.QueryRequest] = {}  # by content, so that repeated callbacks count once
         self._is_claiming = self._is_stopping = False
         self._with_lookups = [partner.name for partner in partners if partner.adapter.deliveries != {"airtime"}]
         self._busy = set(self.partners)
-        self._has_room, self._has_finished = asyncio.Event(), asyncio.Event()  # after a report; after the last call
+        self._backlogs: dict[str, int] = {}  # by partner, the action for which the leader may have more
+        self._has_room = asyncio.Event()  # all calls of one of those have finished
         self._answers = Batcher(self._send_answers)
 
     async def run(self) -> None:
         """Work until cancelled. Then finish the claimed payments, because an abandoned send may need review."""
-        steps = (self._claim_step, self._report_step, self.request_queries, self.claim_lookups, self._balances_step)
+        steps = (self._claim_step, self._callbacks_step, self.claim_lookups, self._balances_step)
         loops = [asyncio.create_task(_repeat(step)) for step in steps]
         try:
             ended, _ = await asyncio.wait(loops, return_when=asyncio.FIRST_COMPLETED)
@@ -59,20 +62,23 @@ class Connector:
             await self._answers.close()
 
     async def _claim_step(self) -> bool:
-        """Claim again at once if the call's size was the limit, and after the next report if a partner's room was."""
-        if not (full := [self.partners[name].capacity(BATCH_MAX) for name in await self.claim()]):
-            return False
-        if all(min(one.sends_max, one.queries_max) < 1 for one in full):
-            self._has_room.clear()
-            await _wait(self._has_room)
+        if self._is_stopping or not self._reports_with_claims:
+            await self.report()
+        self._has_room.clear()
+        if not await self.claim() and len(self._unreported) < BATCH_MAX:
+            if all(self.partners[name].in_flight[action] for name, action in self._backlogs.items()):
+                self._has_room.clear()  # Waiting for the new calls too joins two small batches into one.
+            with suppress(TimeoutError):
+                async with asyncio.timeout(BATCH_WAIT_S):
+                    await self._has_room.wait()
         return True
 
-    async def _report_step(self) -> bool:
-        """Report as soon as all calls have finished, and otherwise what has finished within POLL_S."""
-        self._has_finished.clear()
-        if not await self.report():
-            await _wait(self._has_finished)
-        return True
+    async def _callbacks_step(self) -> bool:
+        """Return False, so that forged callbacks cannot raise the rate of calls."""
+        if 0 < len(self._named) < BATCH_MAX:
+            await asyncio.sleep(BATCH_WAIT_S)
+        await self.request_queries()
+        return False
 
     async def _balances_step(self) -> bool:
         try:
@@ -87,28 +93,30 @@ class Connector:
         if balances := [one for one in read if one is not None]:
             await self._call_leader("ReportOutcomes", pb.ReportOutcomesRequest(balances=balances))
 
-    async def claim(self) -> set[str]:
-        """Claim as much as there is room for, and start it. Return the partners that may have a backlog."""
+    async def claim(self) -> bool:
+        """Report outcomes, and claim and start what there is room for. Return whether the call's size was the limit."""
         if self._is_stopping:
-            return set()
+            return False
+        rooms = _limits(partner.capacity(4 * BATCH_MAX) for partner in self.partners.values())
         capacities = [partner.capacity(self._share_of(name)) for name, partner in self.partners.items()]
-        self._is_claiming, start_s = True, self._clock()
+        request = pb.ClaimPaymentsRequest(capacities=capacities, reports=self._unreported[:BATCH_MAX])
+        self._is_claiming, self._reports_with_claims, start_s = True, False, self._clock()
         try:
-            response = await self._call_leader("ClaimPayments", pb.ClaimPaymentsRequest(capacities=capacities))
+            response = await self._call_leader("ClaimPayments", request)
         finally:
             self._is_claiming = False
+        if response.is_reported:
+            self._reports_with_claims = True
+            del self._unreported[: len(request.reports)]
         claims = [claim for claim in response.claims if claim.action in (pb.ACTION_SEND, pb.ACTION_QUERY)]
         for claim in claims:
             self.partners[claim.partner].in_flight[claim.action] += 1
             self._start(self._carry_out(claim, start_s + claim.lease_ms / 1_000))
-        counts = Counter((claim.partner, claim.action) for claim in claims)
+        counts = Counter[tuple[str, int]]((claim.partner, claim.action) for claim in claims)
         self._busy = {name for name, _ in counts} or self._busy
-        return {
-            one.partner
-            for one in capacities
-            for action, count_max in ((pb.ACTION_SEND, one.sends_max), (pb.ACTION_QUERY, one.queries_max))
-            if count_max == counts[one.partner, action] and self.partners[one.partner].in_flight[action]
-        }
+        full = [key for key, count_max in _limits(capacities).items() if counts[key] == count_max]
+        self._backlogs = dict(reversed(full))  # With both, the sends set the pace, and the queries share their calls.
+        return any(0 < counts[key] < rooms[key] for key in self._backlogs.items())
 
     def _share_of(self, name: str) -> int:
         """Return a partner's part of one call's limit. The partners that had work last time get most of it."""
@@ -143,21 +151,17 @@ class Connector:
         return [None] * len(answers)
 
     async def _carry_out(self, claim: pb.Claim, lease_end_s: float) -> None:
-        report = await self.partners[claim.partner].carry_out(claim, lease_end_s)
-        self._unreported.append((claim, report))
-        if len(self._unreported) == sum(partner.in_flight.total() for partner in self.partners.values()):
-            self._has_finished.set()
-
-    async def report(self) -> bool:
-        """Report the oldest outcomes, and keep them if that fails. Return whether the batch was full."""
-        batch = self._unreported[:BATCH_MAX]
-        if batch:
-            await self._call_leader("ReportOutcomes", pb.ReportOutcomesRequest(reports=[one for _, one in batch]))
-            del self._unreported[: len(batch)]
-            for claim, _ in batch:
-                self.partners[claim.partner].in_flight[claim.action] -= 1
+        partner = self.partners[claim.partner]
+        self._unreported.append(await partner.carry_out(claim, lease_end_s))
+        partner.in_flight[claim.action] -= 1
+        if not partner.in_flight[claim.action] and self._backlogs.get(claim.partner) == claim.action:
             self._has_room.set()
-        return len(batch) == BATCH_MAX
+
+    async def report(self) -> None:
+        """Report the oldest outcomes without claiming, and keep them if that fails."""
+        if batch := self._unreported[:BATCH_MAX]:
+            await self._call_leader("ReportOutcomes", pb.ReportOutcomesRequest(reports=batch))
+            del self._unreported[: len(batch)]
 
     def note_callback(self, query: pb.QueryRequest) -> bool:
         """Remember to ask for a payment's status. Return False if too many requests are queued."""
@@ -166,20 +170,19 @@ class Connector:
         self._named[query.SerializeToString()] = query
         return True
 
-    async def request_queries(self) -> bool:
-        """Pass named payments to the leader. Return False, so that forged callbacks cannot raise the rate of calls."""
-        batch = dict(islice(self._named.items(), BATCH_MAX))
-        if batch:
+    async def request_queries(self) -> None:
+        if batch := dict(islice(self._named.items(), BATCH_MAX)):
             await self._call_leader("RequestQueries", pb.RequestQueriesRequest(queries=batch.values()))
             for key in batch:
                 del self._named[key]
-        return False
 
 
-async def _wait(event: asyncio.Event) -> None:
-    with suppress(TimeoutError):
-        async with asyncio.timeout(POLL_S):
-            await event.wait()
+def _limits(capacities: Iterable[pb.Capacity]) -> dict[tuple[str, int], int]:
+    return {
+        (one.partner, action): count_max
+        for one in capacities
+        for action, count_max in ((pb.ACTION_SEND, one.sends_max), (pb.ACTION_QUERY, one.queries_max))
+    }
 
 
 async def _repeat(step: Callable[[], Awaitable[bool]]) -> None:

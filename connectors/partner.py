@@ -8,6 +8,7 @@ import time
 from collections import Counter, deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from functools import cache
 from http import HTTPStatus
 from typing import Any
 
@@ -67,11 +68,12 @@ class Partner:
         self._timeout_s = table.timeout_s
         self.adapter = config.make_adapter(self._http, self._leader)
         self._lookups_running = 0
-        self.in_flight = Counter[int]()  # the claims whose outcome the leader has not yet recorded, by action
+        self.in_flight = Counter[int]()  # the claims that have no outcome yet, by action
         self._queries_max = (table.concurrency + 3) // 4
         self._querying = asyncio.Semaphore(self._queries_max)
         self._answer_times_s = deque[float](maxlen=QUERIES_AHEAD_MAX)  # of the latest queries
         self._breaker = Breaker()
+        self._results, self._seconds = cache(metrics.results.labels), cache(metrics.seconds.labels)
         metrics.breaker_open.labels(name).set_function(lambda: self._breaker.is_open)
 
     def capacity(self, claims_max: int) -> pb.Capacity:
@@ -150,8 +152,8 @@ class Partner:
         return claim.WhichOneof("delivery") in self.adapter.deliveries
 
     def _count(self, action: str, outcome: str, start_s: float) -> None:
-        self._metrics.results.labels(self.name, action, outcome.lower()).inc()
-        self._metrics.seconds.labels(self.name, action).observe(self._clock() - start_s)
+        self._results(self.name, action, outcome.lower()).inc()
+        self._seconds(self.name, action).observe(self._clock() - start_s)
 
     async def _query(self, claim: pb.Claim) -> Result:
         if not self._handles(claim):

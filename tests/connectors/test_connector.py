@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from unittest.mock import patch
 
 import pytest
 from aiohttp import web
@@ -17,6 +18,8 @@ from connectors.simulator.airtime import AFRICAS_TALKING, RELOADLY
 from connectors.simulator.bank import BANK
 from connectors.simulator.bills import VTPASS
 from connectors.simulator.network import Fate, Reply
+from kibubu_shared.process.tasks import cancel_all
+from node.products.rails.servicer import payments
 from tests.connectors.rig import LOOPBACK, PARTNER_OF, Rig
 from tests.service.products.rails.exchange import PRICE_MINOR
 
@@ -212,6 +215,50 @@ async def test_an_oversized_answer_is_unknown(rig: Rig, excess: int, state: int)
         await rig.buy(AFRICAS_TALKING, 1)
         await rig.work()
     assert await rig.state(1) == state
+
+
+async def test_outcomes_share_the_log_entry_of_the_next_claim(rig: Rig) -> None:
+    for number in (1, 2):
+        await rig.buy(AFRICAS_TALKING, number)
+        await asyncio.gather(*rig.connector.calls)
+        before = rig.exchange.node.proposed
+        await rig.connector.claim()
+        assert rig.exchange.node.proposed == before + 1
+    assert [await rig.state(1), await rig.state(2)] == [pb.STATE_ACCEPTED, pb.STATE_SENDING]
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+async def test_a_failed_report_loses_neither_its_outcomes_nor_the_claims(rig: Rig, hangs: bool) -> None:
+    async def fail(reports: object) -> None:
+        await asyncio.sleep(1_000 * hangs)
+        raise LookupError
+
+    with patch.object(rig.exchange.engine, "report", fail), patch.object(payments, "REPORT_WAIT_S", 0.01):
+        for number in (1, 2):
+            await rig.buy(AFRICAS_TALKING, number)
+            await rig.connector.claim()
+            await asyncio.gather(*rig.connector.calls)
+    await rig.connector.report()
+    assert [await rig.state(1), await rig.state(2)] == [pb.STATE_ACCEPTED] * 2
+
+
+async def test_a_backlog_is_sent_and_reported_through_a_leader_of_release_0_3_0(rig: Rig) -> None:
+    async def older(method: str, who: str, **fields: object) -> object:
+        if method != "ClaimPayments":
+            return await call(method, who, **fields)
+        return pb.ClaimPaymentsResponse(claims=(await call(method, who, capacities=fields["capacities"])).claims)
+
+    rig.concurrency, call = 1, rig.exchange.call
+    await rig.restart()
+    for number in (1, 2, 3):
+        await rig.buy(AFRICAS_TALKING, number)
+    with patch.object(rig.exchange, "call", older):
+        running = asyncio.create_task(rig.connector.run())
+        while len(rig.network.orders) < 3:
+            await asyncio.sleep(0.01)
+    states = [await rig.state(1), await rig.state(2)]
+    await cancel_all([running])
+    assert states == [pb.STATE_ACCEPTED] * 2
 
 
 async def test_stopping_finishes_the_claimed_payments(rig: Rig) -> None:

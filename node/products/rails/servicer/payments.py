@@ -6,7 +6,7 @@ A payer prepares an outgoing payment. The connectors fetch outgoing payments and
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from kibubu.business.v1.common_pb2 import Credential
@@ -31,6 +31,7 @@ from node.service.rpc.guard import Servicer, leader_only
 from node.service.rpc.roles import BUSINESS
 
 PARTNERS_IN_CLAIM_MAX = 64
+REPORT_WAIT_S = 1.5  # half of the time that a connector gives one call
 
 
 class ConnectorServicer(Servicer, rails_pb2_grpc.ConnectorServiceServicer):
@@ -45,10 +46,22 @@ class ConnectorServicer(Servicer, rails_pb2_grpc.ConnectorServiceServicer):
         check_count("capacities", len(request.capacities), PARTNERS_IN_CLAIM_MAX)
         if (total := sum(one.sends_max + one.queries_max for one in request.capacities)) > BATCH_MAX:
             raise InvalidRequestError(f"capacities: at most {BATCH_MAX} payments in one call, is {total}")
-        sends, queries = await self._engine.claim(request.capacities)
+        check_count("reports", len(request.reports), BATCH_MAX)
+        claiming, reporting = self._engine.claim(request.capacities), self._try_report(request.reports)
+        (sends, queries), is_reported = await asyncio.gather(claiming, reporting)
         claims = [claim_of(self._view, one, pb.ACTION_SEND) for one in sends]
         claims += (claim_of(self._view, one, pb.ACTION_QUERY) for one in queries)
-        return pb.ClaimPaymentsResponse(claims=claims)
+        return pb.ClaimPaymentsResponse(claims=claims, is_reported=is_reported)
+
+    async def _try_report(self, reports: Sequence[pb.Report]) -> bool:
+        """Return whether the reports are recorded. A failure or delay must not lose the claims of the same call."""
+        try:
+            if reports:
+                async with asyncio.timeout(REPORT_WAIT_S):
+                    await self._engine.report(reports)
+        except Exception:  # If the error persists, ReportOutcomes raises it.
+            return False
+        return True
 
     @leader_only
     async def ReportOutcomes(self, request: pb.ReportOutcomesRequest, context: Any) -> pb.ReportOutcomesResponse:
