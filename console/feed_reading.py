@@ -74,17 +74,27 @@ async def reading_ahead(feed: Feed, pages_max: int) -> AsyncIterator[ReadAhead]:
 
 
 class FollowerCaller:
-    """Calls methods that any node may answer. It uses the leader only if the chosen follower fails."""
+    """Calls methods that any node may answer. It uses the leader only if the chosen follower fails.
+
+    It tries the nodes from the last to the first, because the SMS outbox reads from the first follower.
+    """
 
     def __init__(self, leader: LeaderCaller, deadline_s: float) -> None:
         self._leader, self._deadline_s = leader, deadline_s
         self._turn = 0  # which follower to ask
 
+    def feed(self, start: tuple[int, int], turn: int, *, transfers: bool) -> Feed:
+        """Open the feed in its briefest form. Each `turn` starts at another node."""
+        return Feed(
+            self._leader.channels, *start, transfers=transfers, notices=True, brief=True, all_brief=True,
+            spares_leader=True, first_node=-1 - turn,
+        )  # fmt: skip
+
     async def call(self, stub: type[Any], method: str, request: Any) -> Any:
         channels = self._leader.renewed()
         if followers := [address for address in channels if address != self._leader.leader]:
             try:
-                call = getattr(stub(channels[followers[self._turn % len(followers)]]), method)
+                call = getattr(stub(channels[followers[(-1 - self._turn) % len(followers)]]), method)
                 return await call(request, timeout=self._deadline_s)
             except grpc.RpcError:
                 self._turn += 1

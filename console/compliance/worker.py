@@ -28,7 +28,6 @@ from console.feed_reading import FollowerCaller, LeaderMarks, reading_ahead
 from console.limits import LEDGER_DEADLINE_S
 from console.records import Records
 from kibubu_client import AheadOfLogError, KibubuError
-from kibubu_client.feed import Feed
 from kibubu_client.leader import LeaderCaller
 from kibubu_shared.process.tasks import cancel_all, in_thread
 
@@ -169,16 +168,7 @@ class Worker:
         checks = [make(self) for make in self._checks]
         for check in checks:
             await check.start()
-        feed = Feed(
-            self.leader.channels,
-            *start,
-            transfers=False,
-            notices=True,
-            brief=True,
-            all_brief=True,
-            spares_leader=True,
-            first_node=turn,
-        )
+        feed = self._followers.feed(start, turn, transfers=False)
         background = [asyncio.create_task(self._keep_running(check)) for check in checks]
         try:
             async with reading_ahead(feed, PAGES_AT_ONCE_MAX) as ahead:

@@ -25,7 +25,6 @@ from console.index import tables, writer
 from console.index.search_index import SearchIndex, is_damage
 from console.limits import LEDGER_DEADLINE_S
 from kibubu_client import AheadOfLogError, KibubuError
-from kibubu_client.feed import Feed
 from kibubu_client.leader import LeaderCaller
 from kibubu_shared.process.tasks import in_thread
 
@@ -95,8 +94,7 @@ class Follower:
         start = await in_thread(self._resume)
         self._marks = LeaderMarks()
         self._accounts_read_s, self._seen_position = 0.0, 0
-        channels = self._leader.channels
-        feed = Feed(channels, *start, notices=True, first_node=turn, brief=True, all_brief=True, spares_leader=True)
+        feed = self._followers.feed(start, turn, transfers=True)
         writing: asyncio.Task[bool] | None = None
         try:
             async with reading_ahead(feed, PAGES_AT_ONCE_MAX) as ahead:
@@ -162,18 +160,17 @@ class Follower:
 
         It pauses between calls, so that payments have priority.
         """
-        position_min = self._seen_position  # If it is still 0, the next line's look-up at the leader sets it.
-        await self._forget_lost_accounts()
-        older, count = await self._reread_accounts(position_min or self._seen_position), _NEW_FIRST
+        position_min, count = self._seen_position, _NEW_FIRST  # If the position is still 0, the first look-up sets it.
         while True:
-            began_s, last = time.monotonic(), self._accounts + count
-            accounts = older + await self._look_up([*range(self._accounts + 1, last + 1)])
-            took_s, found = time.monotonic() - began_s, [one for one in accounts if one.account_number]
-            await in_transaction(self._index.writing(), writer.take_accounts, found)
-            self._accounts = max([self._accounts, *(one.account_number for one in found)])
-            if self._accounts < last:
+            began_s, first = time.monotonic(), max(self._accounts, 1)
+            accounts = await self._look_up([*range(first, first + count)])
+            took_s = time.monotonic() - began_s
+            older = await self._reread_accounts(position_min or self._seen_position) if count == _NEW_FIRST else []
+            known = self._accounts
+            self._accounts = await in_transaction(self._index.writing(), _store_accounts, known, older, accounts)
+            if known <= self._accounts < first + count - 1:
                 break
-            older, count = [], min(8 * count, _NEW_MAX)
+            count = min(8 * count, _NEW_MAX)
             await asyncio.sleep(took_s)
         self._accounts_read_s = time.monotonic()
 
@@ -188,23 +185,24 @@ class Follower:
         answer = await self._followers.call(LedgerServiceStub, "LookupAccounts", request)
         return list(answer.accounts) if answer.as_of_position >= position_min else await self._look_up(numbers)
 
-    async def _forget_lost_accounts(self) -> None:
-        """Remove the accounts that a restore has lost.
-
-        Accounts are looked up ahead of the feed, so a restore may remove some and reuse their numbers while the cursor
-        is still valid. A restore removes the newest first.
-        """
-        while self._accounts:
-            (newest,) = await self._look_up([self._accounts])
-            if await in_transaction(self._index.reading(), writer.has_account, newest):
-                return
-            kept = max(self._accounts - _NEW_MAX, 0)
-            await in_transaction(self._index.writing(), writer.forget_accounts_after, kept)
-            self._accounts = kept
-
     async def _look_up(self, numbers: list[int]) -> list[ledger_pb2.Account]:
         asked_ns, request = self._time_ns(), ledger_pb2.LookupAccountsRequest(account_numbers=numbers)
         answer = await self._leader.call(LedgerServiceStub, "LookupAccounts", request, LEDGER_DEADLINE_S)
         self._marks.add(answer.as_of_position, asked_ns)
         self._seen_position = max(self._seen_position, answer.as_of_position)
         return list(answer.accounts)
+
+
+def _store_accounts(
+    db: sa.Connection, known: int, older: list[ledger_pb2.Account], newest: list[ledger_pb2.Account]
+) -> int:
+    """Store accounts, and return the index's last account number. `newest` begins at the previous one, `known`.
+
+    Accounts are looked up ahead of the feed, so a restore may remove some and reuse their numbers while the cursor is
+    still valid. A restore removes the newest first, so the index steps back until its last account is the ledger's.
+    """
+    if known and not writer.has_account(db, newest[0]):
+        writer.forget_accounts_after(db, kept := max(known - _NEW_MAX, 0))
+        return kept
+    writer.take_accounts(db, found := [one for one in older + newest if one.account_number])
+    return max([known, *(one.account_number for one in found)])
