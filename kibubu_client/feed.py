@@ -59,7 +59,7 @@ class Feed:
         """Start at `position` and `offset`. With `spares_leader`, use the leader only while no follower serves."""
         self._channels = channels
         # Look up the channel for each attempt, because the certificate may have been replaced since the last one.
-        turns = itertools.count(first_node)
+        turns = itertools.count(first_node, -1 if first_node < 0 else 1)  # A negative start counts from the last node.
         self._stubs = (feed_pb2_grpc.FeedServiceStub(channels[turn % len(channels)]) for turn in turns)
         self.position, self.offset = max(position, 1), offset
         self._wanted = feed_pb2.FollowRequest(
