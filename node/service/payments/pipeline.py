@@ -23,7 +23,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from kibubu_shared.process.payment_tracing import TRACER
 from node.ledger.statuses import PaymentStatus, PinVerdict
-from node.payments.fast_path import PAYEE, PAYER
+from node.payments.fast_path import AMOUNT, PAYEE, PAYER, TABLE
 from node.payments.tariffs import Tariffs
 from node.service.fraud.client import FraudClient, InFlight
 from node.service.fraud.rules import NO_LISTS, FraudRules
@@ -248,6 +248,8 @@ class PaymentPipeline:
         for at, caller in enumerate(callers):
             if fast is not None and (row := rows.get(at)) is not None:
                 payment = QueuedPayment(ids[at], payers[row], [caller], term, fast, row)
+                if fast.tables[fast.rows.item(row, TABLE)].terms.payer_kinds and fast.requests[row].refuse_repeat:
+                    payment.repeat_key = payers[row], fast.rows.item(row, PAYEE), fast.rows.item(row, AMOUNT)
                 if queue.add_if_free(payment):
                     batch.append(payment)
                     continue

@@ -142,6 +142,7 @@ class PaymentProcessor:
         if any(one.order.terms.kind in CHECKED_BY_LISTS or one.order.terms.checks_lists for one in staged):
             context.blocked_accounts = self.risk.blocked_accounts(now_ns)
         price_all(view, staged, now_ns)
+        fast = fast and fast.with_commissions_limited(view, now_ns)
         validate_all(view, staged, context)
         decided = [one for one in staged if not one.waits_for_payee]
         self._reported.update(now_ns)

@@ -107,6 +107,10 @@ class PaymentQueue:
         """Add a fast-path payment only if it can have its lock at once. The caller puts it into a micro-batch."""
         if payment.lock_account in self._locks or payment.payment_id in self.by_id:
             return False
+        if payment.repeat_key is not None:
+            if payment.repeat_key in self._duplicates:
+                return False
+            self._duplicates[payment.repeat_key] = deque()
         self._locks[payment.lock_account], self.by_id[payment.payment_id] = [], payment
         return True
 

@@ -10,12 +10,13 @@ from kibubu.payments.v1 import payments_pb2
 from msgspec import Struct
 from msgspec.structs import replace
 
-from node.ledger import overlay
+from node.ledger import layout, overlay
 from node.ledger.history import Int64s
-from node.ledger.records import PAYMENT_WORDS, REPLY_WORDS, TRANSFER_WORDS
+from node.ledger.records import PAYMENT, PAYMENT_WORDS, REPLY_WORDS, TRANSFER_WORDS
 from node.ledger.statuses import PaymentKind, PinVerdict
 from node.ledger.tiers import NS
 from node.payments import fast_path as c
+from node.payments.kinds import Agent
 from node.payments.pin import PIN_DIGITS
 from node.payments.pin_kernels import PIN_TRIES_MAX
 from node.payments.receipts import Receipts
@@ -26,7 +27,9 @@ from node.service.payments.rules import NO_ROWS, NOT_SCORED, Funding, Risk, Stag
 from node.service.payments.stages.intake import with_conditions
 from node.service.payments.stages.outcome import STATUS_NAMES, model_name
 from node.service.payments.stages.posting import Proposal
+from node.service.payments.stages.pricing import earned_commission_minor
 from node.service.payments.stages.risk import FastRisks, Mask
+from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Applied
 from node.service.rpc.packing import packed_items
 from node.storage.books.selections import ranges
@@ -115,6 +118,24 @@ class FastBatch(Struct, frozen=True):
         fundings = self.fundings and {at: self.fundings[row] for at, row in enumerate(kept) if row in self.fundings}
         return FastBatch(self.rows.take(kept, axis=0), self.table_words, self.tables, names, requests, fundings)
 
+    def _deposits(self) -> list[int]:
+        """Return the rows whose commission goes to the payer. The kernels assume that it goes to the payee."""
+        numbers = {table.number for table in self.tables if table.terms.agent is Agent.PAYER}
+        earning = self.rows[:, c.COMMISSION].nonzero()[0].tolist() if numbers else ()
+        return [row for row in earning if self.rows.item(row, c.TABLE) in numbers]
+
+    def with_commissions_limited(self, view: LedgerView, now_ns: int) -> FastBatch:
+        """Finish the pricing of deposits, which needs their agents' locks."""
+        if not (deposits := self._deposits()):
+            return self
+        rows = self.rows.copy()
+        for row in deposits:
+            agent, payee, amount_minor, _, number = rows[row, c.PAYER : c.TABLE + 1].tolist()
+            tariff, kind = self.tables[number].tariff, self.tables[number].terms.kind
+            earned_minor = earned_commission_minor(view, tariff, kind, agent, payee, amount_minor, now_ns)
+            rows[row, c.COMMISSION] = max(rows.item(row, c.COMMISSION) - earned_minor, 0)
+        return replace(self, rows=rows)
+
     def as_payments(self) -> overlay.Payments:
         payments = np.empty((len(self), overlay.FIELDS), np.int64)
         payments[:, : overlay.KIND] = self.rows[:, c.PAYER : c.AMOUNT + 1]
@@ -160,6 +181,8 @@ class FastBatch(Struct, frozen=True):
         )  # fmt: skip
         if self.fundings:
             legs[ranges(firsts[:-1], self.rows[:, c.FUNDING_LEGS])] = funding
+        for row in self._deposits():
+            legs[firsts.item(row + 1) - 1, layout.CREDIT] = self.rows.item(row, c.PAYER)
         return records, legs, firsts
 
     def outcomes(
@@ -172,6 +195,11 @@ class FastBatch(Struct, frozen=True):
         values, went_through = np.zeros((len(self), len(_NUMBERS)), np.int64), np.empty(len(self), np.bool_)
         records, legs = _words(proposal.records, PAYMENT_WORDS), _words(proposal.transfers, TRANSFER_WORDS)
         c.settle(records, numbers, legs, _words(bytearray(applied.replies.data), REPLY_WORDS), values, went_through)
+        if deposits := self._deposits():  # The agent's balance includes the commission, which is the last leg.
+            logged = np.frombuffer(proposal.records, PAYMENT)
+            lasts = (logged["first_transfer"] + logged["legs"])[numbers[deposits]] - 1
+            for at, name in enumerate(("credit_balance_minor", "credit_available_minor")):
+                values[deposits, at] = applied.replies[name][lasts]
         if self.is_bulk:
             values[:, :2] = 0
         of_tables, now_ns = self.rows[:, c.TABLE], applied.timestamp_ns

@@ -84,7 +84,7 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
         make_order = self._view.order_makers.get(kind) or ORDER_MAKERS.get(kind)
         routed = make_order if isinstance(make_order, RoutedOrders) else None
         is_plain = kind in EVERYDAY and make_order in (None, buy_airtime, routed)
-        is_plain |= routed is not None and not self._for_quotes
+        is_plain |= (routed is not None or (kind == _K.CASH_IN and make_order is None)) and not self._for_quotes
         table = self[key] = self.add(KINDS[kind], currency, bearer, routed) if is_plain else None
         return table
 
@@ -100,8 +100,8 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
             prices = tariff.tables[terms.kind]
             bands, version = self._known.of(tariff, terms.kind, bearer), tariff.version
             minimum_minor, stop_s = prices.minimum_minor, 0 if terms.only_in_batch else prices.stop_s
-        if not len(bands) or (terms.kind in tariff.commissions and terms.kind is not _K.CASH_OUT):
-            return None  # The fast path pays a commission to the payee, which is right only for withdrawals.
+        if not len(bands) or (terms.kind in tariff.commissions and terms.kind not in (_K.CASH_IN, _K.CASH_OUT)):
+            return None
         fees, excise = parties.operators(tariff.ledger)
         taxes, of_taxes = tariff.taxes_by_kind[terms.kind] if terms.is_priced else (), list[int]()
         for tax in taxes:

@@ -36,9 +36,8 @@ def find_parties(
     if table is None:
         return None
     terms, ledger = table.terms, table.tariff.ledger
-    payer = normalised(payment.payer_msisdn, currency)
+    payer, payer_account = parties.caller(ledger, terms.payer_keys, payment, 0)
     payee = normalised(payment.payee, currency) if terms.payee_is_number else payment.payee
-    payer_account = parties.account(ledger, "msisdn", payer)
     if table.routed is None:
         payee_account = parties.payee(ledger, terms, payee)
     else:
@@ -91,21 +90,26 @@ class FastValidator:
     def _pack(
         self, requests: Sequence[Incoming], new_ids: Sequence[int], tables: KindTables
     ) -> tuple[list[bytes], list[int], list[str]]:
-        """Do the work of stages/intake.py and plain_orders.py, in one loop because each call costs every payment."""
+        """Do the work of stages/intake.py and plain_orders.py.
+
+        Similar look-ups run together, which keeps their code in the processor's caches.
+        """
         parties = self.view.parties
-        name_of, pack, probed = parties.name_of, c.ROW.pack, self.view.cap_probes.forgiven_ns
-        packed, indexes, names = [], [], []
+        pack, probed = c.ROW.pack, self.view.cap_probes.forgiven_ns
+        packed, indexes, payees = [], [], []
+        by_kind = sorted([(payment.kind, at) for at, (_, payment) in enumerate(requests) if new_ids[at]])
+        all_found = {at: find_parties(parties, tables, requests[at][1]) for _, at in by_kind}
         for at, ((request, payment), payment_id) in enumerate(zip(requests, new_ids, strict=True)):
-            pin = request.pin.encode()
-            if not payment_id or len(pin) != PIN_DIGITS or not pin.isdigit() or request.answer:
-                continue
-            if (found := find_parties(parties, tables, payment)) is None:
+            found, pin = all_found.get(at), request.pin.encode()
+            if found is None or len(pin) != PIN_DIGITS or not pin.isdigit() or request.answer:
                 continue
             table, payer, payee, payer_account, payee_account = found
             if payment.quoted_payee_account not in (0, payee_account) or (payer_account, payee_account) in probed:
                 continue
             terms, kind, currency, reference = table.terms, payment.kind, payment.currency, payment.reference
             if terms.kind in BEARER_IS_CHOSEN and (payment.save_biller or self.needs_notes(payee_account)):
+                continue
+            if terms.payer_kinds and self.view.repeats.rule_s(payer_account, parties.kind_of(payer_account)):
                 continue
             amount_minor, is_top_up = payment.amount_minor, terms.reference_is_payee
             packed.append(
@@ -118,8 +122,8 @@ class FastValidator:
                 )
             )  # fmt: skip
             indexes.append(at)
-            names.append(payee if is_top_up else name_of(payee_account))
-        return packed, indexes, names
+            payees.append((payee, 0 if is_top_up else payee_account))
+        return packed, indexes, [parties.name_of(account) if account else number for number, account in payees]
 
     def validate(
         self,

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from functools import partial
+from collections.abc import Sequence
 
 from kibubu_client.currencies import BY_NUMBER
+from node.ledger.columns import Column
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
 from node.ledger.tiers import DAY_S, NS
 from node.ledger.usage import LAST_IN
 from node.payments.kinds import Agent
-from node.payments.tariffs import Fee, Tariff
+from node.payments.tariffs import Tariff
 from node.service.accounts.customer_records import CUSTOMER
 from node.service.payments.history import payment_id_of
 from node.service.payments.order import NOT_PRICED, OK, Order
@@ -22,8 +22,10 @@ NEW_CUSTOMER_DAYS = 30
 BEARER_IS_CHOSEN = frozenset({PaymentKind.PAY_BILL, PaymentKind.PAY_TILL})  # The merchant chooses who pays the fee.
 
 
-def _with_commission_limited(view: LedgerView, order: Order, fee: Fee, tariff: Tariff, now_ns: int) -> Fee:
-    """Return the fee with its commission reduced by what today's earlier deposits have earned.
+def earned_commission_minor(
+    view: LedgerView, tariff: Tariff, kind: PaymentKind, agent: int, payee: int, amount_minor: int, now_ns: int
+) -> int:
+    """Return what today's earlier deposits have earned, which is deducted from a deposit's commission.
 
     A deposit made in pieces must earn no more than one deposit. Splitting would otherwise pay, because the customer is
     charged only once, on withdrawal. So all deposits by one agent to one account in a local day together earn the
@@ -33,18 +35,29 @@ def _with_commission_limited(view: LedgerView, order: Order, fee: Fee, tariff: T
     An agent could instead split a deposit over many SIM cards and collect the money by free sends. If the `customers`
     document sets `pool_deposit_commissions`, the accounts that an agent can create at will count as one account. These
     are accounts whose ID nobody has seen, and accounts that this agent registered in the last NEW_CUSTOMER_DAYS days.
+
+    A fully reversed deposit is left out. After DEPOSITS_WALK_MAX transfers, a deposit of the full amount is assumed,
+    because pieces could be hidden behind other transfers.
     """
-    agent, payee, since_ns = order.payer_account, order.payee_account, tariff.clock.midnight_ns(now_ns)
-    settings = view.customer_settings[BY_NUMBER[order.ledger].letters]()
-    is_pooled = partial(_is_unproven, view, agent, now_ns)
-    if settings.pool_deposit_commissions and is_pooled(payee):
-        largest_minor = _largest_since(view, order, since_ns, agent, is_pooled)
-    elif int(view.store.columns[payee, LAST_IN]) >= since_ns:
-        largest_minor = _largest_since(view, order, since_ns, payee, lambda account: account == payee)
-    else:
-        largest_minor = 0
-    earned_minor = tariff.commission_minor(order.terms.kind, largest_minor) if largest_minor else 0
-    return fee._replace(commission_minor=max(fee.commission_minor - earned_minor, 0))
+    settings = view.customer_settings[BY_NUMBER[tariff.ledger].letters]()
+    is_pooled = settings.pool_deposit_commissions and _is_unproven(view, agent, now_ns, payee)
+    row = view.store.applied_row(account := agent if is_pooled else payee)
+    since_ns, largest_minor = tariff.clock.midnight_ns(now_ns), 0
+    newest = row.item(Column.LAST_REFERENCE) if is_pooled or row.item(LAST_IN) >= since_ns else 0
+    for walked, transfer in enumerate(view.store.history(account, newest)):
+        if transfer.timestamp_ns < since_ns:
+            break
+        record = transfer.record
+        if walked == DEPOSITS_WALK_MAX:
+            largest_minor = amount_minor
+        elif int(record["debit_account"]) == agent and int(record["code"]) == TransferCode.PRINCIPAL:
+            minor, to = int(record["amount_minor"]), int(record["credit_account"])
+            counts = minor > largest_minor and (to == payee or (is_pooled and _is_unproven(view, agent, now_ns, to)))
+            if counts and view.history.returned_minor(payment_id_of(transfer)) < minor:
+                largest_minor = min(minor, amount_minor)
+        if largest_minor == amount_minor:
+            break
+    return tariff.commission_minor(kind, largest_minor) if largest_minor else 0
 
 
 def _is_unproven(view: LedgerView, agent: int, now_ns: int, account: int) -> bool:
@@ -54,28 +67,6 @@ def _is_unproven(view: LedgerView, agent: int, now_ns: int, account: int) -> boo
         return False
     is_new = now_ns < customer.register_time_ns + NEW_CUSTOMER_DAYS * DAY_S * NS
     return not customer.id_was_seen or (is_new and customer.agent_account == agent)
-
-
-def _largest_since(
-    view: LedgerView, order: Order, since_ns: int, walked_account: int, counts: Callable[[int], bool]
-) -> int:
-    """Return the agent's largest earlier deposit to an account that `counts`, up to the order's own amount.
-
-    A fully reversed deposit is left out. If `walked_account` has more than DEPOSITS_WALK_MAX transfers, a deposit of
-    the full amount is assumed, because pieces could be hidden behind other transfers.
-    """
-    largest_minor = 0
-    for walked, transfer in enumerate(view.history.transfers(walked_account)):
-        if transfer.timestamp_ns < since_ns or largest_minor >= order.amount_minor:
-            break
-        if walked == DEPOSITS_WALK_MAX:
-            return order.amount_minor
-        record, minor = transfer.record, int(transfer.record["amount_minor"])
-        is_piece = int(record["debit_account"]) == order.payer_account and int(record["code"]) == TransferCode.PRINCIPAL
-        is_larger = is_piece and minor > largest_minor and counts(int(record["credit_account"]))
-        if is_larger and view.history.returned_minor(payment_id_of(transfer)) < minor:
-            largest_minor = minor
-    return min(largest_minor, order.amount_minor)
 
 
 def price_all(view: LedgerView, payments: Sequence[StagedPayment], now_ns: int) -> None:
@@ -103,7 +94,9 @@ def _price(view: LedgerView, payment: StagedPayment, tariff: Tariff | None, now_
     if (fee := tariff.fee(kind, order.amount_minor, bearer)) is None:
         return PaymentStatus.AMOUNT_OUTSIDE_TARIFF
     if fee.commission_minor and order.terms.agent is Agent.PAYER:
-        fee = _with_commission_limited(view, order, fee, tariff, now_ns)
+        deposit = order.payer_account, order.payee_account, order.amount_minor
+        earned_minor = earned_commission_minor(view, tariff, order.terms.kind, *deposit, now_ns)
+        fee = fee._replace(commission_minor=max(fee.commission_minor - earned_minor, 0))
     payment.fee = fee
     if fee.commission_minor and not view.parties.system(order.ledger, "commissions"):
         return PaymentStatus.OPERATOR_ACCOUNT_MISSING

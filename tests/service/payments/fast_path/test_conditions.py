@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 from kibubu.payments.v1 import payments_pb2 as p
+from msgspec import structs
 
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.statuses import FraudDecision, Question
@@ -24,6 +25,8 @@ from node.service.accounts import customer_records
 from node.service.fraud.rules import FraudRules, Listed, Rule
 from node.service.limits import CAP_PROBES_AT_ONCE_MAX
 from node.service.payments.calls import response_of
+from node.service.payments.repeats import REPEAT_RULE
+from node.service.payments.stages.intake import order_of
 from tests.service.one_node import PIN, PIN_KEY, raw
 from tests.service.payments.fast_path.twins import TIERS, PickyPayee
 from tests.service.payments.fast_path.ways import COLUMN, HEADER, STAGES, STOPPED, Ways
@@ -101,6 +104,27 @@ async def test_a_biller_that_is_saved_needs_notes_or_validates(ways: Ways) -> No
     assert await ways.pay(**bill(ways)) == OK
     ways.town.document(BILLS.name, str(ways.paybill.account), b"x")
     assert await ways.pay(**bill(ways)) == (STAGES, "ok")
+
+
+async def test_deposits(ways: Ways) -> None:
+    deposit = {"kind": p.PAYMENT_KIND_CASH_IN, "payer": ways.agent.number}
+    for commission_minor in (800, 0):
+        assert (await ways.pay(**deposit), ways.outcome.commission_minor) == (OK, commission_minor)
+        assert ways.outcome.payer_balance_minor == ways.town.balance(ways.agent.account)
+    assert ways.outcome.payer_balance_minor == 1_000_000 - 30_000 + 800
+    assert await ways.pay(kind=p.PAYMENT_KIND_CASH_IN) == (STAGES, "payer_is_no_agent")
+    assert await ways.pay(**deposit, refuse_repeat=True) == (STAGES, "same_payment_was_just_made")
+    ways.town.commands([REPEAT_RULE.command(ways.agent.account, 60)])
+    assert await ways.pay(**deposit) == (STAGES, "same_payment_was_just_made")
+
+
+async def test_a_deposit_waits_for_its_duplicate_under_another_lock(ways: Ways) -> None:
+    deposit = {"kind": p.PAYMENT_KIND_CASH_IN, "payer": ways.agent.number, "refuse_repeat": True}
+    payment = p.Payment(**deposit, payee=ways.friend.phone, amount_minor=15_000, currency="KES")
+    order = order_of(ways.leader.view, ways.town.new_id(), payment)
+    first = asyncio.ensure_future(ways.pipeline.decide(structs.replace(order, signer_account=ways.me.account), PIN))
+    assert await ways.pay(**deposit) == (STAGES, "same_payment_was_just_made")
+    assert (await first).status_name == "ok"
 
 
 async def test_a_repeat_within_five_minutes(ways: Ways) -> None:

@@ -44,6 +44,10 @@ day = 15000
 balance_maximum = 70000
 dormant_after_days = 2
 """
+DEPOSITS = b"""
+cash_in.bands = [{ to = 250000, percent = "0.5" }]
+commission.cash_in.bands = [{ from = 100, to = 5000, percent = "0.2" }]
+"""
 EVERYDAY = {
     p.PAYMENT_KIND_SEND_MONEY: K.CUSTOMER, p.PAYMENT_KIND_PAY_TILL: K.TILL, p.PAYMENT_KIND_PAY_BILL: K.PAYBILL,
     p.PAYMENT_KIND_CASH_OUT: K.AGENT, p.PAYMENT_KIND_BUY_AIRTIME: K.CUSTOMER,
@@ -91,7 +95,7 @@ class Twin:
         folder.mkdir()
         self.rng = rng = random.Random(seed)
         prices = (SAMPLE_FOLDER / "kenya-2023-07-29.toml").read_bytes()
-        prices = TAXED.encode() if seed % 3 == 2 else prices
+        prices = TAXED.encode() + DEPOSITS if seed % 3 == 2 else prices
         (folder / "prices").write_bytes(prices.replace(b"stop_s = 0", b"stop_s = %d" % rng.choice((0, 0, 15))))
         self.town = town = Town(folder / "ledger", folder / "prices")
         open_tax_accounts(town.node)
@@ -101,6 +105,7 @@ class Twin:
             *town.parties(kinds, shillings=200_000), *town.parties(kinds[:20], shillings=60_000, tier=1),
             *town.parties(kinds[:4], shillings=300), *town.parties(kinds[25:], UGX, shillings=200_000),
         ]  # fmt: skip
+        self.agents = town.parties([K.AGENT] * 12, shillings=200_000) + self.people[42:44]
         paybills = [one for one in self.people if one.kind is K.PAYBILL]
         for paybill, bearer in zip(paybills, (b"customer", b"business"), strict=False):
             town.document("biller", f"KES/paybill/{paybill.number}", b'bearer = "%s"' % bearer)
@@ -206,6 +211,10 @@ class Twin:
             payment.payer_msisdn = rng.choice(self.borrowers).phone
             payment.borrow_max_minor = rng.choice((0, 10_000, 10**6, 10**6, 10**6))
             payment.borrow_fee_max_minor = rng.choice((100, 10**5, 10**5))
+        elif luck > 0.85 and ledger == KES:  # Few payees, so that earlier deposits limit the commission.
+            agent = rng.choice(self.agents)
+            payment.kind, payment.payee = p.PAYMENT_KIND_CASH_IN, rng.choice((payer, *self.people[:2])).phone
+            payment.payer, payment.payer_msisdn = rng.choice(((agent.number, ""), ("", agent.phone)))
         if rng.random() < 0.3:
             payment.quoted_fee_minor = rng.choice((0, 7, 13, 400)) * MINOR[ledger]
         return p.MakePaymentRequest(payment=payment, pin=PIN if rng.random() < 0.97 else "2469")
