@@ -25,6 +25,7 @@ _STOPPED, _NOT_STOPPED = b"stopped by its payer", b"not stopped in time"
 LEGS_MAX = 16  # in one payment; see records.leg_id
 VERDICT_LEG = 8  # the first leg number of a verdict's IDs; a second verdict finds them used
 _TRANSFER = struct.Struct("<QQQQqQQQQQIIHHI32s")  # the layout of records.TRANSFER
+_POSTED = struct.Struct("<16sQQq16x16sQ4xIHH4x32s")  # the same, with whole IDs and without a reservation's fields
 
 
 class Parties(NamedTuple):  # a named tuple, because a frozen dataclass takes four times as long to create
@@ -56,7 +57,7 @@ class Leg(Struct, frozen=True, gc=False):
 
 def content_hash(kind: int, payer: str, payee: str, amount_minor: int, currency: str, reference: str) -> int:
     """Return a hash of a payment request, which distinguishes a retry from an ID reused for another payment."""
-    parts = "\x1f".join((str(int(kind)), payer, payee, str(amount_minor), currency, reference))
+    parts = f"{int(kind)}\x1f{payer}\x1f{payee}\x1f{amount_minor}\x1f{currency}\x1f{reference}"
     return int.from_bytes(hashlib.blake2b(parts.encode(), digest_size=8).digest(), "little")
 
 
@@ -141,12 +142,13 @@ def funding_id(payment_id: int, leg: int) -> int:
 
 def pack_funding(payment_id: int, legs: Sequence[Leg]) -> bytes:
     """Pack the posted legs that cover a payment's shortfall, as the beginning of the payment's chain."""
-    group_lo, group_hi = split_id(payment_id)
-    packed = b""
+    group, packed = payment_id.to_bytes(16, "little"), b""
+    common = hashlib.blake2b(b"funding\x1f%032x\x1f" % payment_id, digest_size=16)  # the start of each `funding_id`
     for number, leg in enumerate(legs):
-        packed += _TRANSFER.pack(
-            *split_id(funding_id(payment_id, number)), leg.debit, leg.credit, leg.amount_minor, 0, 0, group_lo,
-            group_hi, leg.reference, 0, leg.ledger, leg.code, _LINKED, 0, leg.narrative,
+        (own := common.copy()).update(b"%d" % number)
+        packed += _POSTED.pack(
+            own.digest()[::-1], leg.debit, leg.credit, leg.amount_minor, group, leg.reference, leg.ledger, leg.code,
+            _LINKED, leg.narrative,
         )  # fmt: skip
     return packed
 

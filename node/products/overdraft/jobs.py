@@ -132,6 +132,8 @@ class Collector:
         wallets, columns = self._index.owners_of(owing), self._store.columns
         # Posted amounts are in memory, so only the few debtors with a balance need their rows read.
         balances_minor = columns[wallets, Column.CREDITS_POSTED] - columns[wallets, Column.DEBITS_POSTED]
+        if not (balances_minor > 0).any():
+            return
         owing, rows = owing[balances_minor > 0], columns[wallets[balances_minor > 0]]
         has_money = balances_minor[balances_minor > 0] > rows[:, Column.DEBITS_PENDING]
         if self._view.time_ns() >= self._retry_ns:
