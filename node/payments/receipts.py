@@ -111,9 +111,10 @@ def _unkeyed_code(position: int, offset: _Numbers) -> _Numbers:
     return (first + offset * _SCATTER) % CODES
 
 
-def _unkeyed_residue(code: int) -> int:
+def _unkeyed_residue(code: _Numbers) -> _Numbers:
     """Return the log position, modulo POSITIONS, whose unkeyed receipts include this code."""
-    return code * _GATHER % CODES // BATCH_PAYMENTS_MAX
+    gathered = code // _HALF * (_HALF * _GATHER % CODES) + code % _HALF * _GATHER  # Each half fits in 64 bits.
+    return gathered % CODES // BATCH_PAYMENTS_MAX
 
 
 def _unkeyed_day_letters(position: int, timestamp_ns: int, ledger: int) -> str:
@@ -176,7 +177,7 @@ class _Cipher:
     def encrypt_all(self, numbers: Int64s) -> Int64s:
         left, right = np.divmod(numbers, _HALF)
         for window in self._windows:
-            left, right = right, (left + window.take(right)) % _HALF
+            left, right = right, (left + window[right]) % _HALF
         codes: Int64s = left * _HALF + right
         return codes
 
@@ -286,7 +287,9 @@ class Receipts:
             return _unkeyed_day_letters(position, timestamp_ns, ledger), _unkeyed_code(position, offsets)
         day = self._day_at(timestamp_ns // QUARTER_HOUR_NS, ledger)
         codes = day.cipher.encrypt_all((timestamp_ns // PAYMENT_TICK_NS - offsets) % CODES)
-        deciding = codes if any(day.unkeyed) else codes[:1]
+        used = day.unkeyed[position >= day.restored_from]
+        may_collide = any(((_unkeyed_residue(codes) - one.start) % POSITIONS).min() < len(one) for one in used)
+        deciding = codes if may_collide else codes[:1]
         return "".join([day.letters_of(position, code) for code in deciding.tolist()]), codes
 
     def _cipher_of(self, day: date) -> _Cipher:

@@ -18,6 +18,7 @@ import numpy as np
 from kibubu.payments.v1 import payments_pb2
 from kibubu.screens.v1 import screens_pb2, screens_pb2_grpc
 
+from kibubu_client.country_clock import home_clock
 from node.consensus.contract import Consensus
 from node.ledger import layout
 from node.ledger.columns import Column
@@ -156,12 +157,12 @@ class Quotes:
             (payer, payee, payments[at].amount_minor, table.number) for at, (table, _, _, payer, payee) in found
         ]
         verdicts, last_paid_ns = self._validate(rows, tables)
-        payers = []
+        payers, day = [], home_clock().day_number(tables.now_ns)
         for (at, (table, _, number, payer, payee)), verdict, row, paid_ns in zip(
             found, verdicts, rows.tolist(), last_paid_ns, strict=True
         ):
             amount_minor, terms = row[c.AMOUNT], table.terms
-            if not verdict or (names_a_person(terms) and not view.name_lookups.is_free(payer, number, paid_ns)):
+            if not verdict or (names_a_person(terms) and not view.name_lookups.is_free(payer, number, paid_ns, day)):
                 continue
             quote = quotes[at]
             quote.status_name, quote.amount_minor, quote.fee_minor = "ok", amount_minor, row[c.FEE]

@@ -126,12 +126,9 @@ class CustomerStates:
 
         Without the last rule, a thief could request resets repeatedly until the owner misses one warning.
         """
-        lately_ns = self.view.time_ns() - RESET_BARRED_DAYS * DAY_NS
-        return bool(
-            self.column(account, Column.FLAGS) & SHUT
-            or (self.column(account, Column.TIER) >> SIM_SHIFT) * NS > lately_ns
-            or (reset is not None and reset.cancel_time_ns > lately_ns)
-        )
+        latest_ns = max((self.column(account, Column.TIER) >> SIM_SHIFT) * NS, reset.cancel_time_ns if reset else 0)
+        is_recent = latest_ns > 0 and latest_ns > self.view.time_ns() - RESET_BARRED_DAYS * DAY_NS
+        return is_recent or bool(self.column(account, Column.FLAGS) & SHUT)
 
     def _pin_state(self, phone: Phone) -> customers_pb2.PinState.ValueType:
         flags = self.column(phone.account, Column.FLAGS)

@@ -56,11 +56,11 @@ class NameLookups:
         # For each payer: 32 bits that change with each payment and each day, and a 32-bit hash of the number looked up.
         self._free = array("Q")
 
-    def is_free(self, payer: int, number: str, last_paid_ns: int) -> bool:
+    def is_free(self, payer: int, number: str, last_paid_ns: int, day: int) -> bool:
         """Return whether this is the payer's one unrecorded look-up on this node, and use it up if so."""
         if payer >= len(self._free):
             self._free.frombytes(bytes(8 * (payer + _GROWTH - len(self._free))))
-        period = hash((last_paid_ns, home_clock().day_number(self._time_ns()))) & 0xFFFF_FFFF
+        period = hash((last_paid_ns, day)) & 0xFFFF_FFFF
         lookup, before = period << 32 | hash(number) & 0xFFFF_FFFF, self._free[payer]
         if before >> 32 != period:
             self._free[payer] = before = lookup
@@ -71,8 +71,8 @@ class NameLookups:
         return not names_a_person(KINDS[payment.kind]) or self._takes_free_lookup(*self._payer_and_number(payment))
 
     def _takes_free_lookup(self, payer: int, number: str) -> bool:
-        row = self._store.columns[payer]
-        return not row[Column.FLAGS] & AccountFlag.PIN_LOCKED and self.is_free(payer, number, row.item(LAST_OUT))
+        row, day = self._store.columns[payer], home_clock().day_number(self._time_ns())
+        return not row[Column.FLAGS] & AccountFlag.PIN_LOCKED and self.is_free(payer, number, row.item(LAST_OUT), day)
 
     async def record(self, payment: payments_pb2.Payment, admission: Admission) -> bool:
         """Count a further look-up on the leader, and return whether the name may be shown."""

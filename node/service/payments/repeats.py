@@ -12,12 +12,13 @@ from itertools import islice
 from typing import Any
 
 import numpy as np
+import numpy.typing as npt
 from kibubu.payments.v1 import payments_pb2
 
 from node.ledger import layout
 from node.ledger.columns import AccountKind, Column
 from node.ledger.features import COUNT_1H, IN, OUT
-from node.ledger.history import AppliedBatch
+from node.ledger.history import AppliedBatch, Int64s
 from node.ledger.records import asked_id, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.ledger.tiers import NS
@@ -91,8 +92,9 @@ class Repeats:
         window_s = self._window_s(order, payer_kind)
         return window_s > 0 and any(self._same(order, now_ns - window_s * NS, order.known_until_ns))
 
-    def is_surely_first(self, payer: int, payee: int, amount_minor: int, since_ns: int) -> bool:
-        return self._index.newest(payer, payee, amount_minor, since_ns) == 0
+    def is_surely_first(self, keys: Int64s, since_ns: int) -> npt.NDArray[np.bool_]:
+        """Return for each row, a RepeatKey, whether there was certainly no such payment since `since_ns`."""
+        return self._index.lacks(keys, since_ns)
 
     def to_quote(self, order: Order, payment: payments_pb2.Payment, now_ns: int) -> payments_pb2.EarlierPayment | None:
         """Return an earlier identical payment for a quote to warn about. The quoted payment itself does not count."""
@@ -200,6 +202,12 @@ class RepeatIndex:
         if self._seconds.item(slot) >= since_ns // NS:
             return int(self._references[slot])
         return 0 if self._from_ns <= since_ns else None
+
+    def lacks(self, keys: Int64s, since_ns: int) -> npt.NDArray[np.bool_]:
+        if not self._catch_up(since_ns) or self._from_ns > since_ns:
+            return np.zeros(len(keys), np.bool_)
+        is_old: npt.NDArray[np.bool_] = self._seconds[_slot(*keys.view(np.uint64).T)] < since_ns // NS
+        return is_old
 
     def _catch_up(self, since_ns: int) -> bool:
         applied = self._store.applied_position

@@ -153,9 +153,8 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
         view, now_ns, passes = self._view, self.now_ns, np.empty(len(rows), np.uint8)
         since_ns, tiers = now_ns - REPEAT_WINDOW_S * NS, view.store.tiers.rows_at(now_ns)
         c.clear(rows, words, np.concatenate(self._bands), accounts, tiers, now_ns, since_ns, passes)
-        for row in np.flatnonzero(passes == c.CLEARED_UNLESS_REPEATED).tolist():
-            payer, payee, amount_minor = rows[row, c.PAYER : c.AMOUNT + 1].tolist()
-            passes[row] = view.repeats.is_surely_first(payer, payee, amount_minor, since_ns)
+        if (may_repeat := passes == c.CLEARED_UNLESS_REPEATED).any():
+            passes[may_repeat] = view.repeats.is_surely_first(rows[may_repeat, c.PAYER : c.AMOUNT + 1], since_ns)
         kinds = words[rows[:, c.TABLE], c.T_KIND]
         checked = FastRows(rows, kinds, accounts[: len(rows)], accounts[len(rows) :], requests, now_ns)
         for check in self._row_checks:
