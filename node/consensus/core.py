@@ -152,7 +152,7 @@ class SafeRaft:
         term = raft.term()
         self.acks.flush(term)
         leader.settle()
-        self.sync_counts.broadcast_if_due(term, raft.leader_id())
+        self.sync_counts.broadcast_if_due(term)
         self.clocks.broadcast_if_due(term)
         self.states.broadcast_if_due(term, raft.applied_index())
         if raft.is_leader():
@@ -198,14 +198,13 @@ class SafeRaft:
         self.clocks.send_to(peer, self.raft.term())  # the peer needs this reading before it can be elected
         self.replicator.connected(peer)
         self.states.connected(peer)
-        self.sync_counts.links_changed()
+        self.sync_counts.connected()
 
     def disconnected(self, peer: str) -> None:
         self.raft.bind_thread()
         self._short_until = 0.0
         self.elections.disconnected(peer)
         self.replicator.disconnected(peer)
-        self.sync_counts.links_changed()
 
     def _receive(self, peer: str, message: Message) -> None:
         if isinstance(message, (Append, AppendReply)) and message.syncs:

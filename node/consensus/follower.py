@@ -87,7 +87,7 @@ class Follower:
         self._disk, self._acks, self._elections, self._snapshots = disk, acks, elections, snapshots
         self._on_safe_index, self._on_promoted = on_safe_index, on_promoted
         self._current_at = -math.inf
-        self._replied = (0, 0, False, 0)  # the term, quorum round, success and match index of the last reply
+        self._replied = (0, 0, False, 0, 0)  # the fields of the last reply on which the leader acts
         self._leader_commit = (0, -math.inf)  # the leader's commit index in its newest Append, and when that arrived
 
     def current_at(self) -> float:
@@ -107,8 +107,8 @@ class Follower:
             message.term, message.read_round, message.prev_index, success, match_index,
             raft.is_voter(), int(self._disk.room), self._disk.sync_us,
         )  # fmt: skip
-        # A notice that only advances the commit index needs no reply. The next heartbeat repeats a lost one.
-        replied, self._replied = self._replied, (message.term, message.read_round, success, match_index)
+        # A notice that only advances the commit index needs no reply. A lost reply is repeated at a heartbeat.
+        replied, self._replied = self._replied, (message.term, message.read_round, success, match_index, reply.room)
         is_notice = success and not message.entries and raft.commit_index() < message.commit_index <= match_index
         if not (is_notice and replied == self._replied):
             self._acks.add(peer, reply)

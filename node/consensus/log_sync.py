@@ -15,8 +15,7 @@ from node.storage.journal.member import PeerRun, ProcessRun
 
 SYNC_WEIGHT = 0.2  # the weight of the newest sync in the moving average
 SYNC_US_MAX = 0xFFFF_FFFF
-ATTACH_EVERY_S = 0.01  # the least time between two sync counts that are attached to a peer's Appends
-AMONG_FOLLOWERS_S = 1.0  # between two followers' own exchanges of sync counts, which the leader relays sooner
+ATTACH_EVERY_S = 0.01  # the least time between two sync counts that are attached to a peer's messages
 
 
 class DiskHealth:
@@ -71,11 +70,10 @@ class SyncCounts:
         self._peers = tuple(config.other_peers())
         self._sent: dict[str, tuple[tuple[str, int, int, int], ...]] = {}
         self._current_at = dict.fromkeys(self._peers, -math.inf)  # when each peer last had the newest counts
-        self._relay: str | None = None  # the leader that last received them with a reply
 
-    def links_changed(self) -> None:
-        """Schedule another broadcast, because a peer may have missed the last one, or a lost leader its relay."""
-        self._sent, self._relay = {}, None
+    def connected(self) -> None:
+        """Schedule another broadcast, because a newly connected peer may have missed the last one."""
+        self._sent.clear()
 
     def record_life(self, peer: str, seen: PeerRun) -> None:
         member = self._log.member
@@ -83,20 +81,17 @@ class SyncCounts:
             self._log.set_member(updated)
 
     def attach(self, peer: str, message: Append | AppendReply) -> None:
-        """Add changed counts to a message. A reply always gets them, so the leader relays them within a heartbeat."""
-        now = self._clock.monotonic()
-        if isinstance(message, AppendReply):
-            self._relay = peer
-        elif now < self._current_at[peer] + ATTACH_EVERY_S:
-            return
-        self._current_at[peer], message.syncs = now, self._take_news(peer, message.term)
+        if (now := self._clock.monotonic()) >= self._current_at[peer] + ATTACH_EVERY_S:
+            self._current_at[peer], message.syncs = now, self._take_news(peer, message.term)
 
-    def broadcast_if_due(self, term: int, leader: str = "") -> None:
-        """Send changed counts to the peers to which no other message has carried them for a heartbeat interval."""
+    def broadcast_if_due(self, term: int) -> None:
+        """Send changed counts to the peers to which no other message has carried them for a heartbeat interval.
+
+        Followers also inform each other, because the leader may be unable to reach one of them.
+        """
         now = self._clock.monotonic()
         for peer in self._peers:
-            every_s = AMONG_FOLLOWERS_S if self._relay == leader != peer else self._config.heartbeat_s
-            if now >= self._current_at[peer] + every_s and (news := self._take_news(peer, term)):
+            if now >= self._current_at[peer] + self._config.heartbeat_s and (news := self._take_news(peer, term)):
                 self._current_at[peer] = now
                 self._send(peer, news)
 

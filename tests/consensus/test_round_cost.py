@@ -71,11 +71,11 @@ def test_steady_entries_need_no_heartbeats_and_no_replies_to_commit_notices() ->
         cluster.run(0.06)
     kinds = Counter(type(decode(frame)) for transport in cluster.transports.values() for _, frame in transport.sent)
     assert (kinds[Append], kinds[AppendReply]) == (400, 200)
-    assert kinds[Syncs] <= 20
+    assert not any(isinstance(decode(frame), Syncs) for _, frame in cluster.transports[leader].sent)
 
 
-@pytest.mark.parametrize(("rules", "heartbeats"), [(ruleset.ATOMIC_GROUPS - 1, 2), (ruleset.NEWEST, 1)])
-def test_every_node_learns_the_sync_counts_in_a_form_that_its_release_reads(rules, heartbeats) -> None:
+@pytest.mark.parametrize("rules", [ruleset.ATOMIC_GROUPS - 1, ruleset.NEWEST])
+def test_every_node_learns_the_sync_counts_in_a_form_that_its_release_reads(rules) -> None:
     cluster, leader = busy_cluster()
     pairs = list(permutations(cluster.ids, 2))
     for node, peer in pairs:
@@ -87,7 +87,7 @@ def test_every_node_learns_the_sync_counts_in_a_form_that_its_release_reads(rule
         commit_in_turn(cluster, leader, 3)
         cluster.run(SPARE_HOLD_S + 0.005)
         synced = {node: log.syncs for node, log in cluster.logs.items()}
-        cluster.run(heartbeats * 0.082)
+        cluster.run(0.164)  # a heartbeat interval, and the wait for the next step
         assert all(cluster.logs[node].member.peers[peer].syncs >= synced[peer] for node, peer in pairs)
     sent = [decode(frame) for transport in cluster.transports.values() for _, frame in transport.sent]
     assert any(getattr(one, "syncs", None) for one in sent) == (rules == ruleset.NEWEST)

@@ -84,7 +84,7 @@ class SimTransport:
     def send(self, peer_id: str, frame: bytes) -> bool:
         process = self._process
         kind = _KINDS.get(frame[0], "")
-        if kind == "append" and len(frame) == messages._APPEND_FORM.size:
+        if kind == "append" and not messages._APPEND_FORM.unpack_from(frame)[-1]:
             kind = "heartbeat"
         if kind:
             process.reach(f"send.{kind}.before")
