@@ -44,7 +44,7 @@ _ENDS = (feed.PAYMENT_STATE_RELEASED, feed.PAYMENT_STATE_CANCELLED, feed.PAYMENT
 _ABROAD = int(PaymentKind.REMITTANCE)
 _HOLDERS = frozenset(map(int, HOLDERS))
 _SAVINGS = frozenset(map(int, SAVINGS))
-_PAYEE_FEE, _AGENT, _CUSTOMER = int(TransferCode.PAYEE_FEE), int(AccountKind.AGENT), int(AccountKind.CUSTOMER)
+_PAYEE_FEE, _AGENT = int(TransferCode.PAYEE_FEE), int(AccountKind.AGENT)
 # The payer of these kinds need not have done anything.
 _NOT_BY_PAYER = frozenset(map(int, (
     PaymentKind.REVERSAL, PaymentKind.REDEEM_VOUCHER, PaymentKind.RECEIVE_FROM_PARTNER,
@@ -213,7 +213,7 @@ def prepare(db: sa.Connection, pages: Sequence[feed.FollowResponse], numbers: Co
 
     It only reads accounts, so it can run while the previous batch is being written.
     """
-    known = sa.select(accounts.c.number, accounts.c.kind, accounts.c.handle).where(accounts.c.kind != _CUSTOMER)
+    known = sa.select(accounts.c.number, accounts.c.kind, accounts.c.handle)
     found = db.execute(known.where(among(db, accounts.c.number, numbers))).all() if numbers else []
     batch = Batch({number: (kind, handle) for number, kind, handle in found}, pages[-1])
     for payment in payments_in(pages):
@@ -240,7 +240,7 @@ class Batch:
 
     def __init__(self, kinds_and_handles: dict[int, tuple[int, str]], last_page: feed.FollowResponse) -> None:
         self.end = last_page.next_position, last_page.next_offset
-        self._accounts = defaultdict(lambda: (_CUSTOMER, ""), kinds_and_handles)  # which omit the many customers
+        self._accounts = defaultdict(lambda: (0, ""), kinds_and_handles)
         self._day = cache(lambda ledger, time_ns: clock_of_ledger(ledger).day_number(time_ns))
         self._ledger = cache(lambda letters: currency_of(letters).number)
         self.erasures: list[tuple[int, int, bool]] = []

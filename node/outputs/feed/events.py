@@ -15,7 +15,6 @@ from typing import Any
 import numpy as np
 from kibubu.feed.v1 import feed_pb2
 from kibubu.raft.v1 import raft_pb2
-from msgspec.structs import astuple
 
 from node.ledger import layout
 from node.ledger.history import Int64s
@@ -124,29 +123,27 @@ class _PageBuilder:
         self._has_limits = not (all_brief or in_columns)
         self.room = FEED_EVENTS_IN_PAGE_MAX
         self._opened: dict[int, OpenBatch] = {}  # by position
-        self._selector = selections.Selector(view.store, self._opened)
-        self._payments, self._transfers, self._ends = list[Int64s](), list[int](), list[Int64s]()  # references
-        self._transfer_offsets, self._end_offsets = list[int](), list[int]()  # of their events
+        self._payments, self._transfers, self._ends = (list[tuple[OpenBatch, Int64s]]() for _ in range(3))
+        self._transfer_offsets, self._end_offsets = list[Int64s](), list[Int64s]()  # of their events
         self._events: list[tuple[int, int, bytes]] = []  # position, offset, and a FollowResponse with that event
 
     def choose(self, opened: OpenBatch, *, payments: bool, transfers: bool, notices: bool) -> None:
         """Add as many of the entry's events as fit, and move the page's offset past them."""
         entry, batch, page = opened.entry, opened.batch, self._page
-        self._opened[batch.position], first = opened, batch.position << OFFSET_BITS
+        self._opened[batch.position] = opened
         if payments and len(entry.payments):
             offsets = self._shard.payments_in(entry.payments, page.offset)[: self.room]
             if len(offsets):
-                self._payments.append(offsets + first)
+                self._payments.append((opened, offsets))
                 page.offset, self.room = offsets.item(-1) + 1, self.room - len(offsets)
-        if transfers and (taken := self._take(base := len(entry.payments), len(entry.transfers))):
-            self._transfers += range(first + taken.start, first + taken.stop)
-            self._transfer_offsets += range(base + taken.start, base + taken.stop)
+        if transfers and (taken := self._take(len(entry.payments), len(entry.transfers))):
+            self._choose_transfers(opened, np.arange(taken.start, taken.stop))
         if not (payments or notices):
             return
         ends, base = ends_in(opened), first_ending(opened)
         if payments and (taken := self._take(base, len(ends))):
-            self._ends.append(ends[taken.start : taken.stop] + first)
-            self._end_offsets += range(base + taken.start, base + taken.stop)
+            self._ends.append((opened, ends[taken.start : taken.stop]))
+            self._end_offsets.append(np.arange(base + taken.start, base + taken.stop))
         base += len(ends)
         for number in self._take(base, len(batch.expired)) if payments else ():
             self._add(self._single.ending(opened, base + number, batch.expired[number], None, self._shard))
@@ -164,29 +161,31 @@ class _PageBuilder:
             self._page.offset, self.room = base + taken.stop, self.room - len(taken)
         return taken
 
+    def _choose_transfers(self, opened: OpenBatch, offsets: Int64s) -> None:
+        is_ordinary = vectorised_events.are_ordinary_transfers(opened.batch.outcomes[offsets])
+        if not is_ordinary.all():
+            self._events += map(_item, self._single.transfers(opened, offsets[~is_ordinary]))
+            offsets = offsets[is_ordinary]
+        self._transfers.append((opened, offsets))
+        self._transfer_offsets.append(offsets + len(opened.entry.payments))
+
     def build(self) -> None:
         if self._payments:
-            self._build_payments(self._selector.payments(np.concatenate(self._payments)))
+            self._build_payments(selections.payments_in(self._payments))
         if self._transfers:
-            self._build_transfers(self._selector.transfers(np.array(self._transfers)), np.array(self._transfer_offsets))
+            self._build_transfers(selections.transfers_in(self._transfers), np.concatenate(self._transfer_offsets))
         if self._ends:
-            self._build_endings(self._selector.transfers(np.concatenate(self._ends)), np.array(self._end_offsets))
+            self._build_endings(selections.transfers_in(self._ends), np.concatenate(self._end_offsets))
         self._events.sort()
         self._page.content.MergeFromString(b"".join([event for _, _, event in self._events]))
 
     def _build_transfers(self, transfers: selections.Transfers, offsets: Int64s) -> None:
-        if not (is_ordinary := vectorised_events.are_ordinary_transfers(transfers.outcomes)).all():
-            for at in (~is_ordinary).nonzero()[0].tolist():
-                position, offset = divmod(transfers.references.item(at), 1 << OFFSET_BITS)
-                self._add(self._single.transfer(self._opened[position], offset, transfers.payment_kinds.item(at)))
-            transfers = selections.Transfers(*(column[is_ordinary] for column in astuple(transfers)))
-            offsets = offsets[is_ordinary]
         places = _places(transfers.references, offsets, transfers.times_ns)
         if self._all_brief:
-            columns = vectorised_events.brief_transfer_columns(self._selector, transfers)
+            columns = vectorised_events.brief_transfer_columns(self._store, transfers)
             _extend(self._page.content.brief_transfers, {**places, **columns})
         else:
-            self._add_all({**places, **vectorised_events.transfer_event_columns(self._selector, transfers)})
+            self._add_all({**places, **vectorised_events.transfer_event_columns(self._store, transfers)})
 
     def _build_payments(self, payments: Payments) -> None:
         is_left = vectorised_events.are_ordinary_payments(self._store, payments)
@@ -216,7 +215,7 @@ class _PageBuilder:
         """Add an event for each post or void of a payment's first leg."""
         originals = ends.outcomes[:, layout.O_ORIGINAL]
         order = originals.argsort()
-        payments = self._selector.payments_starting_at(originals[order])
+        payments = selections.payments_starting_at(self._store, originals[order])
         payments = payments.only(self._shard.may_concern(payments.records))
         if not len(payments.records):
             return

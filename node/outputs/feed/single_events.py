@@ -15,6 +15,7 @@ from typing import Any
 
 import numpy as np
 from kibubu.feed.v1 import feed_pb2
+from kibubu.ledger.v1 import ledger_pb2
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 
@@ -49,7 +50,7 @@ from node.storage.batch_codec import OpenBatch, open_batch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
 from node.storage.books.personal_data import CONVERTERS
 from node.storage.books.replies import NOT_APPLIED, stored_payment, stored_transfer
-from node.storage.books.selections import ids_of
+from node.storage.books.selections import ids_of, transfers_in
 
 TEXT_COPY = RecordType("text_copy", TEXT_KEY, BYTES)  # empty; the key is the SMS message's ID, position.offset.party
 Notice = StoredPayment | ManualDebit | feed_pb2.Event
@@ -246,16 +247,23 @@ class SingleEvents:
             self._add_balances(event, opened, int(stored.record["first_transfer"]))
         return _event(opened.batch, offset, payment=event)
 
-    def transfer(self, opened: OpenBatch, offset: int, kind: int) -> feed_pb2.Event:
-        """`kind` is that of the transfer's own payment. A post or void gets the kind of the payment that reserved."""
-        stored = stored_transfer(opened, offset)
+    def transfers(self, opened: OpenBatch, offsets: Int64s) -> Iterator[feed_pb2.Event]:
+        kinds = transfers_in([(opened, offsets)]).payment_kinds
+        for offset, own_kind in zip(offsets.tolist(), kinds.tolist(), strict=True):
+            message, kind = self._transfer(stored_transfer(opened, offset), own_kind)
+            yield _event(opened.batch, len(opened.entry.payments) + offset, transfer=message, payment_kind=kind)
+
+    def _transfer(self, stored: StoredTransfer, kind: int) -> tuple[ledger_pb2.StoredTransfer, int]:
+        """Return a transfer's message and its payment kind.
+
+        A post or void has the kind of the payment that reserved.
+        """
         if not int(stored.outcome["flags"]) & OutcomeFlag.DUPLICATE:
             stored = self._store.filled(stored)
             if int(stored.record["flags"]) & _ENDS and (pending := int(stored.outcome["original"])):
                 reserver = self._view.history.payment_of(self._store.transfer_at(pending))
                 kind = int(reserver.record["kind"]) if reserver is not None else 0
-        offset += len(opened.entry.payments)
-        return _event(opened.batch, offset, transfer=stored_message(stored), payment_kind=kind)
+        return stored_message(stored), kind
 
     def ending(
         self, opened: OpenBatch, offset: int, pending: int, end: int | None, shard: Shard = WHOLE

@@ -34,7 +34,7 @@ from node.service.payments.stages.outcome import STATUS_NAMES, model_name
 from node.service.payments.view import LedgerView
 from node.service.rpc.columns import Columns
 from node.storage.books.ledger_store import LedgerStore
-from node.storage.books.selections import OFFSET_MASK, Payments, Selector, Transfers, ids_of
+from node.storage.books.selections import OFFSET_MASK, Payments, Transfers, ids_of, transfers_at
 
 _NO_ID = bytes(16)
 _BRIEF_NUMBERS = ("debit_account", "credit_account", "amount_minor", "ledger", "code", "flags")
@@ -60,9 +60,9 @@ def are_ordinary_transfers(outcomes: Records) -> Records:
     return mask
 
 
-def transfer_event_columns(selector: Selector, transfers: Transfers) -> Columns:
+def transfer_event_columns(store: LedgerStore, transfers: Transfers) -> Columns:
     """Return the content of the events of ordinary transfers."""
-    _fill_ends(selector, transfers)
+    _fill_ends(store, transfers)
     records, references = transfers.records, transfers.references
     transfer = {
         **{name: records[name] for name in _NUMBERS},
@@ -81,9 +81,9 @@ def transfer_event_columns(selector: Selector, transfers: Transfers) -> Columns:
     return {"payment_kind": transfers.payment_kinds, "transfer": {"transfer": transfer, "result": result}}
 
 
-def brief_transfer_columns(selector: Selector, transfers: Transfers) -> Columns:
+def brief_transfer_columns(store: LedgerStore, transfers: Transfers) -> Columns:
     """Return the columns of BriefTransfers, except position, offset and timestamp."""
-    _fill_ends(selector, transfers)
+    _fill_ends(store, transfers)
     records, outcomes = transfers.records, transfers.outcomes
     return {
         **{name: records[name] for name in _BRIEF_NUMBERS},
@@ -97,13 +97,13 @@ def _narratives(records: Records) -> list[str]:
     return [one.decode("utf-8", "replace") if one else "" for one in records["narrative"].view("S32").tolist()]
 
 
-def _fill_ends(selector: Selector, transfers: Transfers) -> None:
+def _fill_ends(store: LedgerStore, transfers: Transfers) -> None:
     """Give each post and void the accounts, currency and payment kind of its reservation, and each post its amount."""
     records, originals = transfers.records, transfers.outcomes[:, layout.O_ORIGINAL]
     if not len(ends := originals.nonzero()[0]):
         return
     ends = ends[originals[ends].argsort()]
-    pending = selector.transfers(originals[ends])
+    pending = transfers_at(store, originals[ends])
     for name in ("debit_account", "credit_account", "ledger"):
         records[name][ends] = pending.records[name]
     own_minor = records["amount_minor"][ends]

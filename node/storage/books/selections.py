@@ -1,12 +1,12 @@
 """Copies chosen payments and transfers of many log entries into one set of arrays, for vectorised readers.
 
-Entries are joined before their records are chosen, because a call of numpy costs more than copying a small entry.
 Records are copied as words, because numpy copies structured records field by field.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterable, Sequence
+from functools import partial
 
 import numpy as np
 from msgspec import Struct
@@ -18,9 +18,7 @@ from node.storage.batch_codec import OpenBatch
 from node.storage.books.ledger_reader import LedgerReader
 
 OFFSET_MASK = (1 << OFFSET_BITS) - 1
-JOINED_BYTES_MAX = 1 << 20  # of the entries that are joined at once; the last one may exceed the limit
-_Arrays = tuple[Int64s, ...]
-_Copy = tuple[tuple[int, int, int, int], bytes, bytes, Int64s]
+Chosen = Sequence[tuple[OpenBatch, Int64s]]  # at least one entry, each with the offsets of its chosen records
 
 
 class Transfers(Struct, frozen=True):
@@ -63,37 +61,30 @@ class Payments(Struct, frozen=True):
         )  # fmt: skip
 
 
-class Selector:
-    """Returns the records at one or more ascending references."""
+def payments_in(chosen: Chosen) -> Payments:
+    return _payments(*_joined(_payment_arrays(*one) for one in chosen))
 
-    def __init__(self, store: LedgerReader, opened: dict[int, OpenBatch]) -> None:
-        """`opened` has the entries that need not be read from the store, by position."""
-        self._store, self._opened = store, opened
 
-    def payments(self, references: Int64s) -> Payments:
-        return _payments(*self._select(_Entries.payments, references))
+def transfers_in(chosen: Chosen) -> Transfers:
+    return _transfers(*_joined(_transfer_arrays(*one) for one in chosen))
 
-    def payments_starting_at(self, references: Int64s) -> Payments:
-        """Return the payments whose first legs are among these transfers."""
-        return _payments(*self._select(_Entries.payments_starting_at, references))
 
-    def transfers(self, references: Int64s) -> Transfers:
-        words, *others = self._select(_Entries.transfers, references)
-        return Transfers(np.frombuffer(words, TRANSFER), *others)
+def transfers_at(store: LedgerReader, references: Int64s) -> Transfers:
+    """Return the transfers at one or more ascending references. Each entry is opened once."""
+    parts = (store.from_entry(at, partial(_transfer_arrays, offsets=offsets)) for at, offsets in _by_entry(references))
+    return _transfers(*_joined(parts))
 
-    def _select(self, take: Callable[[_Entries], _Arrays], references: Int64s) -> _Arrays:
-        parts = [*map(take, self._joined(references))]
-        return parts[0] if len(parts) == 1 else tuple(np.concatenate(arrays) for arrays in zip(*parts, strict=True))
 
-    def _joined(self, references: Int64s) -> Iterator[_Entries]:
-        positions, copies, size, start = references >> OFFSET_BITS, list[_Copy](), 0, 0
-        for stop in (*((positions[1:] != positions[:-1]).nonzero()[0] + 1).tolist(), len(positions)):
-            opened = self._opened.get(position := positions.item(stop - 1))
-            copies.append(copy := _copy(opened) if opened else self._store.from_entry(position, _copy))
-            size += len(copy[1]) + len(copy[2])
-            if size >= JOINED_BYTES_MAX or stop == len(positions):
-                yield _Entries(copies, references[start:stop])
-                copies, size, start = [], 0, stop
+def payments_starting_at(store: LedgerReader, references: Int64s) -> Payments:
+    """Return the payments whose first legs are among one or more ascending references."""
+
+    def take(offsets: Int64s, opened: OpenBatch) -> tuple[Int64s, ...]:
+        payments, is_named = opened.entry.payments, np.zeros(len(opened.entry.transfers) + 1, np.bool_)
+        is_named[offsets] = True
+        is_wanted = is_named.take(payments["first_transfer"], mode="clip") & (payments["legs"] > 0)
+        return _payment_arrays(opened, is_wanted.nonzero()[0])
+
+    return _payments(*_joined(store.from_entry(at, partial(take, offsets)) for at, offsets in _by_entry(references)))
 
 
 def ids_of(records: Records, name: str = "id") -> list[bytes]:
@@ -110,51 +101,46 @@ def ranges(firsts: Int64s, counts: Int64s) -> Int64s:
     return starts + np.arange(len(starts))
 
 
-def _copy(opened: OpenBatch) -> _Copy:
-    batch, payments, transfers = opened.batch, opened.entry.payments, opened.entry.transfers
-    header = batch.position, batch.timestamp_ns, len(payments), len(transfers)
-    return header, payments.tobytes(), transfers.tobytes(), batch.outcomes.copy()
+def _by_entry(references: Int64s) -> Iterable[tuple[int, Int64s]]:
+    positions, starts = np.unique(references >> OFFSET_BITS, return_index=True)
+    return zip(positions.tolist(), np.split(references & OFFSET_MASK, starts[1:]), strict=True)
 
 
-class _Entries:
-    """All records of some entries, and the references that choose among them."""
+def _joined(parts: Iterable[tuple[Int64s, ...]]) -> list[Int64s]:
+    return [np.concatenate(arrays) for arrays in zip(*parts, strict=True)]
 
-    def __init__(self, copies: list[_Copy], references: Int64s) -> None:
-        headers, payments, transfers, outcomes = zip(*copies, strict=True)
-        self._positions, self._times_ns, payment_counts, transfer_counts = np.array(headers).T
-        self._payments = np.frombuffer(b"".join(payments), PAYMENT)
-        self._transfers = words_of(np.frombuffer(b"".join(transfers), TRANSFER))
-        self._outcomes, self._references = np.concatenate(outcomes), references
-        self._entries = self._positions.searchsorted(references >> OFFSET_BITS)  # of the references
-        self._payment_starts = payment_counts.cumsum() - payment_counts
-        self._transfer_starts = transfer_counts.cumsum() - transfer_counts
-        self._first_legs = self._transfer_starts.repeat(payment_counts) + self._payments["first_transfer"]
-        self._leg_counts = self._payments["legs"].astype(np.int64)
 
-    def payments(self) -> _Arrays:
-        return self._payments_in(self._rows(self._payment_starts))
+def _copied(records: Records, offsets: Int64s) -> Int64s:
+    return np.frombuffer(records, np.int64).reshape(-1, records.itemsize // 8)[offsets]
 
-    def payments_starting_at(self) -> _Arrays:
-        is_named = np.zeros(len(self._transfers) + 1, np.bool_)
-        is_named[self._rows(self._transfer_starts)] = True
-        return self._payments_in((is_named.take(self._first_legs, mode="clip") & (self._leg_counts > 0)).nonzero()[0])
 
-    def transfers(self) -> _Arrays:
-        rows, kinds = self._rows(self._transfer_starts), np.zeros(len(self._transfers), np.int64)
-        kinds[ranges(self._first_legs, self._leg_counts)] = self._payments["kind"].repeat(self._leg_counts)
-        return self._transfers[rows], self._outcomes[rows], self._references, self._times_ns[self._entries], kinds[rows]
+def _places(opened: OpenBatch, offsets: Int64s) -> tuple[Int64s, Int64s]:
+    return offsets + (opened.batch.position << OFFSET_BITS), np.full(len(offsets), opened.batch.timestamp_ns)
 
-    def _rows(self, starts: Int64s) -> Int64s:
-        return starts[self._entries] + (self._references & OFFSET_MASK)
 
-    def _payments_in(self, rows: Int64s) -> _Arrays:
-        entries = self._payment_starts.searchsorted(rows, "right") - 1
-        references = (self._positions[entries] << OFFSET_BITS) + rows - self._payment_starts[entries]
-        words, legs = words_of(self._payments)[rows], ranges(self._first_legs[rows], self._leg_counts[rows])
-        return words, references, self._times_ns[entries], self._transfers[legs], self._outcomes[legs]
+def _legs_of(payments: Records) -> Int64s:
+    return ranges(payments["first_transfer"].astype(np.int64), payments["legs"].astype(np.int64))
+
+
+def _payment_arrays(opened: OpenBatch, offsets: Int64s) -> tuple[Int64s, ...]:
+    words = _copied(opened.entry.payments, offsets)
+    legs = _legs_of(np.frombuffer(words, PAYMENT))
+    return words, *_places(opened, offsets), _copied(opened.entry.transfers, legs), opened.batch.outcomes[legs]
+
+
+def _transfer_arrays(opened: OpenBatch, offsets: Int64s) -> tuple[Int64s, ...]:
+    transfers, payments = opened.entry.transfers, opened.entry.payments
+    kinds = np.zeros(len(transfers), np.int64)
+    if len(payments):
+        kinds[_legs_of(payments)] = payments["kind"].repeat(payments["legs"])
+    return _copied(transfers, offsets), opened.batch.outcomes[offsets], *_places(opened, offsets), kinds[offsets]
 
 
 def _payments(words: Int64s, references: Int64s, times_ns: Int64s, legs: Int64s, outcomes: Int64s) -> Payments:
     records = np.frombuffer(words, PAYMENT)
     owners = np.arange(len(records)).repeat(records["legs"])
     return Payments(records, references, times_ns, np.frombuffer(legs, TRANSFER), outcomes, owners)
+
+
+def _transfers(words: Int64s, *others: Int64s) -> Transfers:
+    return Transfers(np.frombuffer(words, TRANSFER), *others)

@@ -88,13 +88,6 @@ async def test_by_column_each_event_is_what_it_is_record_by_record(town: Town, m
     }  # fmt: skip
 
 
-async def test_events_do_not_depend_on_how_many_entries_are_joined(town: Town, monkeypatch: pytest.MonkeyPatch) -> None:  # noqa: F811
-    await pay_in_every_way(town)
-    together = events_of(town, transfers=True)
-    monkeypatch.setattr("node.storage.books.selections.JOINED_BYTES_MAX", 1)
-    assert events_of(town, transfers=True) == together
-
-
 def sent_by(town: Town, index: int, count: int, style: Style) -> list[Sms]:  # noqa: F811
     """As the outbox of this shard reads the feed."""
     source, texts = Source(None, WORDS_OF, style, ShardAssignment(index, count)), []
