@@ -56,6 +56,8 @@ class Connector:
             ended.pop().result()  # A loop ends only with an unexpected error.
         finally:
             self._is_stopping, end_s = True, time.monotonic() + STOP_GRACE_S
+            if loops[0].done():  # A stopping connector's claim step only reports.
+                loops.append(asyncio.create_task(_repeat(self._claim_step)))
             while (self._is_claiming or self.calls or self._unreported or self._named) and time.monotonic() < end_s:
                 await asyncio.sleep(POLL_S)
             await cancel_all([*loops, *self.calls])
@@ -69,7 +71,7 @@ class Connector:
             if all(self.partners[name].in_flight[action] for name, action in self._backlogs.items()):
                 self._has_room.clear()  # Waiting for the new calls too joins two small batches into one.
             with suppress(TimeoutError):
-                async with asyncio.timeout(BATCH_WAIT_S):
+                async with asyncio.timeout(POLL_S if self._backlogs else BATCH_WAIT_S):  # A call may hang.
                     await self._has_room.wait()
         return True
 
@@ -115,7 +117,8 @@ class Connector:
         counts = Counter[tuple[str, int]]((claim.partner, claim.action) for claim in claims)
         self._busy = {name for name, _ in counts} or self._busy
         full = [key for key, count_max in _limits(capacities).items() if counts[key] == count_max]
-        self._backlogs = dict(reversed(full))  # With both, the sends set the pace, and the queries share their calls.
+        # If a partner has both backlogs, its sends set the pace, and its queries share their calls.
+        self._backlogs = {name: action for name, action in reversed(full) if self.partners[name].in_flight[action]}
         return any(0 < counts[key] < rooms[key] for key in self._backlogs.items())
 
     def _share_of(self, name: str) -> int:

@@ -261,6 +261,14 @@ async def test_a_backlog_is_sent_and_reported_through_a_leader_of_release_0_3_0(
     assert states == [pb.STATE_ACCEPTED] * 2
 
 
+async def test_outcomes_are_reported_after_the_claim_loop_has_failed(rig: Rig) -> None:
+    await rig.buy(AFRICAS_TALKING, 1)
+    await rig.connector.claim()
+    with patch.object(rig.connector, "_share_of", side_effect=LookupError), pytest.raises(LookupError):
+        await rig.connector.run()
+    assert await rig.state(1) == pb.STATE_ACCEPTED
+
+
 async def test_stopping_finishes_the_claimed_payments(rig: Rig) -> None:
     def stop(msisdn: str) -> tuple[Fate, Reply]:
         running.cancel()

@@ -59,14 +59,26 @@ class Node(feed_pb2_grpc.FeedServiceServicer):
     [(True, True, [0, 1, 1, 1]), (True, False, [0, 0, 0, 0]), (False, True, [0, 0, 0, 0])],
 )
 async def test_a_reader_leaves_the_leader_only_if_asked_and_if_a_follower_serves(spares_leader, follower_serves, nodes):
-    servers, channels = [grpc.aio.server(), grpc.aio.server()], []
-    for number, server in enumerate(servers):
-        feed_pb2_grpc.add_FeedServiceServicer_to_server(Node(number, not number, follower_serves or not number), server)
+    pages = await pages_from([Node(0, True, True), Node(1, False, follower_serves)], spares_leader=spares_leader)
+    assert [(page.next_position, page.applied_position) for page in pages] == list(enumerate(nodes, 2))
+
+
+async def test_a_reader_that_starts_at_the_last_node_tries_the_others_in_reverse():
+    pages = await pages_from(
+        [Node(number, number == 2, True) for number in range(3)], spares_leader=True, first_node=-1
+    )
+    assert [page.applied_position for page in pages] == [2, 1, 1, 1]
+
+
+async def pages_from(nodes, **options):
+    servers, channels = [grpc.aio.server() for _ in nodes], []
+    for node, server in zip(nodes, servers, strict=True):
+        feed_pb2_grpc.add_FeedServiceServicer_to_server(node, server)
         port = server.add_insecure_port("127.0.0.1:0")
         channels.append(grpc.aio.insecure_channel(f"127.0.0.1:{port}", [("grpc.enable_http_proxy", 0)]))
         await server.start()
-    pages = [page async for page in Feed(channels, only_stored=True, spares_leader=spares_leader)]
+    pages = [page async for page in Feed(channels, only_stored=True, **options)]
     for channel, server in zip(channels, servers, strict=True):
         await channel.close()
         await server.stop(None)
-    assert [(page.next_position, page.applied_position) for page in pages] == list(enumerate(nodes, 2))
+    return pages

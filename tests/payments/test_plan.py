@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from node.ledger.records import TRANSFER, Records, TransferFlag, leg_id
 from node.ledger.statuses import PaymentKind, TransferCode
 from node.payments.kinds import KINDS
-from node.payments.plan import HOLD_TIMEOUT_S, Parties, content_hash, pack_legs
+from node.payments.plan import HOLD_TIMEOUT_S, Leg, Parties, content_hash, funding_id, pack_funding, pack_legs
 from node.payments.tariffs import Fee
 from node.storage.tariff_files import load_tariffs
 
@@ -103,3 +103,10 @@ def test_the_content_hash_sees_every_field_and_where_each_ends() -> None:
     assert len(hashes) == len(others) + 1
     assert content_hash(*base) == content_hash(*base)
     assert all(0 <= number < 1 << 64 for number in hashes)
+
+
+@pytest.mark.parametrize("payment_id", [1, 2**128 - 2])
+def test_funding_legs_have_the_ids_by_which_they_are_looked_up(payment_id: int) -> None:
+    legs = np.frombuffer(pack_funding(payment_id, [Leg(1, 2, 3, 4, 404)] * 3), TRANSFER)
+    ids = [int(leg["id_hi"]) << 64 | int(leg["id_lo"]) for leg in legs]
+    assert ids == [funding_id(payment_id, number) for number in range(3)]

@@ -25,7 +25,7 @@ from node.service.operations.stored import Listing, OperationIds
 from node.service.payments.history import receipt_text, terms_in
 from node.service.payments.named_taxes import add_paid_taxes
 from node.service.payments.parties import outside_party
-from node.service.payments.stored import StoredPayments, _payee_fee_minor
+from node.service.payments.stored import StoredPayments, payee_fee_minor_in
 from node.service.payments.view import LedgerView
 from node.service.records.record_type import long_read
 from node.storage.books.ledger_store import StoredPayment
@@ -91,7 +91,7 @@ class Transactions:
         return Outcome(
             receipt=receipt_text(self._view.store, payment), timestamp_ns=payment.timestamp_ns,
             amount_minor=int(record["amount_minor"]), fee_minor=int(record["fee_minor"]),
-            payee_fee_minor=_payee_fee_minor(payment.transfers, int(record["excise_minor"]), terms),
+            payee_fee_minor=payee_fee_minor_in(payment.transfers, int(record["excise_minor"]), terms),
         )  # fmt: skip
 
     def balance_minor(self, payment: StoredPayment, account: int) -> int:

@@ -23,7 +23,6 @@ from node.service.payments.history import id_of
 from node.service.records.codecs import BYTES_KEY, TEXT_KEY, JsonRecord, plain_proto, versioned_json, versioned_proto
 from node.service.records.record_type import K, RecordType
 from node.service.records.transaction import Transaction
-from node.storage.archive.catalog import ArchiveError
 from node.storage.batch_codec import OpenBatch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 from node.storage.books.memtable import id_key, id_words
@@ -106,7 +105,7 @@ class Draft(Transaction):
     def payments(self) -> dict[bytes, StoredPayment]:
         """The payments of the woken operations, read together. An operation that is absent may still have one."""
         store = self._store
-        with suppress(ArchiveError):  # The error must fail only the operation that needs the archive.
+        with suppress(Exception):  # Each operation then reads its own payment, so the error fails only one.
             legs = store.references(id_words(id_key(number_of(one)) for one in self.woken)).tolist()
             take = partial(_paid_in, dict(zip(legs, self.woken, strict=True)))
             paid = [one for at in {leg >> OFFSET_BITS for leg in legs if leg} for one in store.from_entry(at, take)]

@@ -248,6 +248,7 @@ class PaymentPipeline:
         for at, caller in enumerate(callers):
             if fast is not None and (row := rows.get(at)) is not None:
                 payment = QueuedPayment(ids[at], payers[row], [caller], term, fast, row)
+                # Several people can sign for a business, so its payment needs the key of `Repeats.key_of`.
                 if fast.tables[fast.rows.item(row, TABLE)].terms.payer_kinds and fast.requests[row].refuse_repeat:
                     payment.repeat_key = payers[row], fast.rows.item(row, PAYEE), fast.rows.item(row, AMOUNT)
                 if queue.add_if_free(payment):

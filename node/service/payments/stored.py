@@ -126,7 +126,7 @@ class StoredPayments:
         if len(stored.legs):
             if terms.agent is not Agent.NEITHER:  # A reversal's commission leg goes back to the operator.
                 outcome.commission_minor = _sum_minor(stored.transfers, TransferCode.COMMISSION)
-            outcome.payee_fee_minor = _payee_fee_minor(stored.transfers, outcome.excise_minor, terms)
+            outcome.payee_fee_minor = payee_fee_minor_in(stored.transfers, outcome.excise_minor, terms)
             add_paid_taxes(outcome, stored.transfers)
             if terms.ends_abroad:
                 last = stored.transfers[-1]
@@ -223,7 +223,7 @@ def _sum_minor(transfers: Records, code: TransferCode) -> int:
     return sum([amount_minor for of_leg, amount_minor in legs if of_leg == code])
 
 
-def _payee_fee_minor(transfers: Records, excise_minor: int, terms: KindTerms) -> int:
+def payee_fee_minor_in(transfers: Records, excise_minor: int, terms: KindTerms) -> int:
     """Return the payee's fee including its excise duty. The excise leg holds both parties' duty."""
     if terms.kind not in (PaymentKind.PAY_BILL, PaymentKind.PAY_TILL, PaymentKind.PAY_REQUEST):
         return 0

@@ -20,20 +20,20 @@ from tests.simulation.test_seeds import ROOT, fresh_seeds, simulate
 FIXED_SEEDS, FRESH_SEEDS_COUNT = range(1, 21), 5
 TAXED_SEEDS = (22, 23, 25)  # Their tariff has percentages and taxes, and customer protection is on.
 WAITING_SEEDS = (32, 31)  # Unusual money also waits.
-CALLBACK_SEEDS = (100,)  # The first attempt of a callback can be late, refused or lost.
+CALLBACK_SEEDS = (102,)  # The first attempt of a callback can be late, refused or lost.
 RARE_SEEDS = (85,)  # A partner takes a credit back from a frozen wallet.
 SEEDS = (*FIXED_SEEDS, *TAXED_SEEDS, *WAITING_SEEDS, *CALLBACK_SEEDS, *RARE_SEEDS)
 # The planted faults that each seed is known to find quickly. If it stops finding one, the other seeds are searched.
 FINDS = {
     2: {"largest_balance_ignored", "contradiction_ignored", "missed_days_skipped", "any_secret_redeems"},
-    3: {"interest_remainder_dropped", "tax_remainder_dropped"},
+    3: {"interest_remainder_dropped", "tax_remainder_dropped", "new_terms_reprice_debt"},
     4: {
         "fees_and_duty_swapped", "account_seen_inside_apply", "reversal_forgets_savings", "court_hold_is_doubled",
         "opt_out_ignored", "first_daily_fee_skipped", "write_off_keeps_limit", "repayment_leaves_a_cent",
         "unapproved_batch_pays", "refused_airtime_is_charged", "operator_lifts_legal_freeze", "paid_code_is_free_again",
-        "bank_reference_in_other_case", "returns_exceed_payment", "maker_approves_own_batch", "id_opens_two_wallets",
+        "bank_reference_in_other_case", "returns_exceed_payment", "id_opens_two_wallets",
     },
-    5: {"new_terms_reprice_debt"},
+    5: {"refusal_releases_hold"},
     6: {
         "wrong_pin_pays_on_fast_path", "held_payment_is_posted", "time_out_refunds_sent_payment",
         "bill_misses_other_case", "open_wallet_is_erasable", "commission_to_customer",
@@ -42,7 +42,7 @@ FINDS = {
     14: {"quote_covers_other_amount"},
     22: {"allowance_is_for_each_payment", "levy_booked_as_duty"},
     32: {"wait_is_skipped_outside", "wait_is_skipped_inside", "wait_loses_its_rest"},
-    100: {"refused_callback_is_delivered", "lost_callback_is_not_repeated"},
+    102: {"refused_callback_is_delivered", "lost_callback_is_not_repeated"},
 }  # fmt: skip
 EVENTS = {
     "wait ended", "waiting money recovered", "waiting payment stopped", "waiting payment posted",

@@ -110,7 +110,7 @@ class FastValidator:
             if terms.kind in BEARER_IS_CHOSEN and (payment.save_biller or self.needs_notes(payee_account)):
                 continue
             if terms.payer_kinds and self.view.repeats.rule_s(payer_account, parties.kind_of(payer_account)):
-                continue
+                continue  # The payer is a business with its own rule for duplicates.
             amount_minor, is_top_up = payment.amount_minor, terms.reference_is_payee
             packed.append(
                 pack(

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kibubu_client.currencies import BY_NUMBER
-from node.ledger.columns import Column
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
 from node.ledger.tiers import DAY_S, NS
 from node.ledger.usage import LAST_IN
@@ -41,10 +40,10 @@ def earned_commission_minor(
     """
     settings = view.customer_settings[BY_NUMBER[tariff.ledger].letters]()
     is_pooled = settings.pool_deposit_commissions and _is_unproven(view, agent, now_ns, payee)
-    row = view.store.applied_row(account := agent if is_pooled else payee)
     since_ns, largest_minor = tariff.clock.midnight_ns(now_ns), 0
-    newest = row.item(Column.LAST_REFERENCE) if is_pooled or row.item(LAST_IN) >= since_ns else 0
-    for walked, transfer in enumerate(view.store.history(account, newest)):
+    if not is_pooled and view.store.columns.item(payee, LAST_IN) < since_ns:
+        return 0
+    for walked, transfer in enumerate(view.history.transfers(agent if is_pooled else payee)):
         if transfer.timestamp_ns < since_ns:
             break
         record = transfer.record

@@ -8,6 +8,7 @@ import pytest
 
 from node.payments import fast_path
 from node.service.payments.fast_path import validation
+from node.service.payments.fast_path.batch import FastBatch
 from node.service.payments.repeats import Repeats
 from tests.service.payments.fast_path.twins import Twin
 
@@ -75,7 +76,11 @@ def _any_fee(monkeypatch) -> None:
     monkeypatch.setattr(fast_path, "clear", careless)
 
 
-@pytest.mark.parametrize("plant", [_any_pin, _no_repeats, _any_fee])
+def _commission_to_customer(monkeypatch) -> None:
+    monkeypatch.setattr(FastBatch, "_deposits", lambda *_: [])
+
+
+@pytest.mark.parametrize("plant", [_any_pin, _no_repeats, _any_fee, _commission_to_customer])
 async def test_a_planted_fault_is_found(tmp_path, monkeypatch, plant) -> None:
     plant(monkeypatch)
     with pytest.raises(AssertionError, match="seed"):

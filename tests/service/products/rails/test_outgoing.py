@@ -260,6 +260,7 @@ async def test_unanswered_queries_after_settlement_come_to_an_end(sent: Exchange
     [
         ("ClaimPayments", {"capacities": [{"sends_max": BATCH_MAX, "queries_max": 1}]}),
         ("ClaimPayments", {"capacities": [{}] * (payments.PARTNERS_IN_CLAIM_MAX + 1)}),
+        ("ClaimPayments", {"reports": [{}] * (BATCH_MAX + 1)}),
         ("ReportOutcomes", {"reports": [{}] * (BATCH_MAX + 1)}),
         ("RequestQueries", {"queries": [{}] * (BATCH_MAX + 1)}),
     ],

@@ -105,20 +105,30 @@ class Rails(Workload):
         town.explain("the bank's credits", moves, flows)
 
     async def serve(self):
-        await asyncio.gather(self._connect(), self._connect())
+        self._is_serving = True
+        try:
+            await asyncio.gather(self._connect(), self._connect())
+        finally:
+            self._is_serving = False
 
     async def _connect(self):
         while True:
             await asyncio.sleep(self._rng.uniform(0.1, 0.8))
-            capacities = [pb.Capacity(partner="telco", sends_max=3, queries_max=50)]
-            for claim in (await self.town.ask("ClaimPayments", CONNECTOR, capacities=capacities)).claims:
-                number, is_send = claim.payment_id, claim.action == pb.ACTION_SEND
-                if is_send:
-                    self.town.require(number not in self._sent, f"the partner received {number.hex()} twice")
-                    self._sent.add(number)
-                if number not in self._fates:  # If the claim's answer was lost, the partner knows nothing.
-                    self._fates[number] = self._rng.choice([*FATES]) if is_send else "UNKNOWN"
-                    self._reporting.append(asyncio.create_task(self._report(number)))
+            await self._claim()
+
+    async def _claim(self, *reports):
+        """Return whether the reports were recorded."""
+        capacities = [pb.Capacity(partner="telco", sends_max=3, queries_max=50)]
+        response = await self.town.ask("ClaimPayments", CONNECTOR, capacities=capacities, reports=reports)
+        for claim in response.claims:
+            number, is_send = claim.payment_id, claim.action == pb.ACTION_SEND
+            if is_send:
+                self.town.require(number not in self._sent, f"the partner received {number.hex()} twice")
+                self._sent.add(number)
+            if number not in self._fates:  # If the claim's answer was lost, the partner knows nothing.
+                self._fates[number] = self._rng.choice([*FATES]) if is_send else "UNKNOWN"
+                self._reporting.append(asyncio.create_task(self._report(number)))
+        return response.is_reported
 
     async def _report(self, number):
         for outcome in self._fates[number].split():
@@ -126,11 +136,13 @@ class Rails(Workload):
             report = pb.Report(
                 payment_id=number, partner="telco", outcome=f"OUTCOME_{outcome}", discount_minor=DISCOUNT_MINOR
             )
-            await self.town.ask("ReportOutcomes", CONNECTOR, reports=[report])
+            if not (self._is_serving and number[-1] % 4 and await self._claim(report)):
+                await self.town.ask("ReportOutcomes", CONNECTOR, reports=[report])
 
     async def check(self):
         town = self.town
-        await asyncio.gather(*self._reporting)
+        for task in self._reporting:  # A report's claim may add another.
+            await task
         listed = await town.ask("ListOutgoingPayments", MAKER, only_review=True)
         town.in_review.update(int.from_bytes(one.payment_id) for one in listed.payments)
         await self._check_credits()

@@ -258,7 +258,7 @@ class ClaimPaymentsRequest(_message.Message):
 
     @_builtins.property
     def reports(self) -> _containers.RepeatedCompositeFieldContainer[Global___Report]:
-        """as in ReportOutcomes, but they share a log entry with the claims"""
+        """at most 200, as in ReportOutcomes; they usually share a log entry with the claims"""
 
     def __init__(
         self,
@@ -310,7 +310,7 @@ class ClaimPaymentsResponse(_message.Message):
     CLAIMS_FIELD_NUMBER: _builtins.int
     IS_REPORTED_FIELD_NUMBER: _builtins.int
     is_reported: _builtins.bool
-    """If false, as always from release 0.3.0, pass the reports to ReportOutcomes."""
+    """If false, pass the reports to ReportOutcomes. Release 0.3.0 never sets it."""
     @_builtins.property
     def claims(self) -> _containers.RepeatedCompositeFieldContainer[Global___Claim]: ...
     def __init__(
