@@ -56,7 +56,7 @@ class Connector:
             ended.pop().result()  # A loop ends only with an unexpected error.
         finally:
             self._is_stopping, end_s = True, time.monotonic() + STOP_GRACE_S
-            if loops[0].done():  # A stopping connector's claim step only reports.
+            if loops[0].done():  # Restart the failed claim loop, which now only reports.
                 loops.append(asyncio.create_task(_repeat(self._claim_step)))
             while (self._is_claiming or self.calls or self._unreported or self._named) and time.monotonic() < end_s:
                 await asyncio.sleep(POLL_S)
@@ -70,8 +70,8 @@ class Connector:
         if not await self.claim() and len(self._unreported) < BATCH_MAX:
             if all(self.partners[name].in_flight[action] for name, action in self._backlogs.items()):
                 self._has_room.clear()  # Waiting for the new calls too joins two small batches into one.
-            with suppress(TimeoutError):
-                async with asyncio.timeout(POLL_S if self._backlogs else BATCH_WAIT_S):  # A call may hang.
+            with suppress(TimeoutError):  # One slow send must not keep a partner's other places empty for long.
+                async with asyncio.timeout(POLL_S if self._backlogs else BATCH_WAIT_S):
                     await self._has_room.wait()
         return True
 
@@ -101,6 +101,7 @@ class Connector:
             return False
         rooms = _limits(partner.capacity(4 * BATCH_MAX) for partner in self.partners.values())
         capacities = [partner.capacity(self._share_of(name)) for name, partner in self.partners.items()]
+        running = {(name, action) for name, action in rooms if self.partners[name].in_flight[action]}
         request = pb.ClaimPaymentsRequest(capacities=capacities, reports=self._unreported[:BATCH_MAX])
         self._is_claiming, self._reports_with_claims, start_s = True, False, self._clock()
         try:
@@ -118,7 +119,7 @@ class Connector:
         self._busy = {name for name, _ in counts} or self._busy
         full = [key for key, count_max in _limits(capacities).items() if counts[key] == count_max]
         # If a partner has both backlogs, its sends set the pace, and its queries share their calls.
-        self._backlogs = {name: action for name, action in reversed(full) if self.partners[name].in_flight[action]}
+        self._backlogs = dict(key for key in reversed(full) if counts[key] or key in running)
         return any(0 < counts[key] < rooms[key] for key in self._backlogs.items())
 
     def _share_of(self, name: str) -> int:

@@ -269,6 +269,20 @@ async def test_outcomes_are_reported_after_the_claim_loop_has_failed(rig: Rig) -
     assert await rig.state(1) == pb.STATE_ACCEPTED
 
 
+async def test_sends_that_finish_during_a_claim_start_the_next_claim_at_once(rig: Rig) -> None:
+    async def slow(method: str, who: str, **fields: object) -> object:
+        await asyncio.gather(*rig.connector.calls)
+        return await call(method, who, **fields)
+
+    rig.concurrency, call = 1, rig.exchange.call
+    await rig.restart()
+    await rig.buy(AFRICAS_TALKING, 1)
+    await rig.connector.claim()
+    with patch.object(rig.exchange, "call", slow):
+        await rig.connector._claim_step()
+    assert rig.connector._has_room.is_set()
+
+
 async def test_stopping_finishes_the_claimed_payments(rig: Rig) -> None:
     def stop(msisdn: str) -> tuple[Fate, Reply]:
         running.cancel()

@@ -71,7 +71,8 @@ def test_steady_entries_need_no_heartbeats_and_no_replies_to_commit_notices() ->
         cluster.run(0.06)
     kinds = Counter(type(decode(frame)) for transport in cluster.transports.values() for _, frame in transport.sent)
     assert (kinds[Append], kinds[AppendReply]) == (400, 200)
-    assert not any(isinstance(decode(frame), Syncs) for _, frame in cluster.transports[leader].sent)
+    for node, transport in cluster.transports.items():
+        assert not any(isinstance(decode(frame), Syncs) for peer, frame in transport.sent if leader in (node, peer))
 
 
 @pytest.mark.parametrize("rules", [ruleset.ATOMIC_GROUPS - 1, ruleset.NEWEST])
