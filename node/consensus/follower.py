@@ -87,7 +87,7 @@ class Follower:
         self._disk, self._acks, self._elections, self._snapshots = disk, acks, elections, snapshots
         self._on_safe_index, self._on_promoted = on_safe_index, on_promoted
         self._current_at = -math.inf
-        self._replied = (0, 0, False, 0, 0)  # the fields of the last reply on which the leader acts
+        self._replied = (0, 0, False, 0, 0)  # the last reply's term, read round, success, match index and room
         self._leader_commit = (0, -math.inf)  # the leader's commit index in its newest Append, and when that arrived
 
     def current_at(self) -> float:
