@@ -6,6 +6,7 @@ import math
 import threading
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence, Set
+from contextlib import contextmanager
 from functools import partial
 from itertools import islice
 from typing import TypeVar
@@ -37,7 +38,15 @@ from node.storage.batch_codec import OpenBatch, chain_hash_of, decode_batch, fir
 from node.storage.books.ledger_db import LedgerDb
 from node.storage.books.long_readers import GrowthGuard
 from node.storage.books.memtable import Memtable, id_key, id_words
-from node.storage.books.payments_made import PRINCIPALS, Batches, PaymentMade, Step, payments_made, steps_in
+from node.storage.books.payments_made import (
+    PRINCIPALS,
+    Batches,
+    PaymentMade,
+    Step,
+    payments_made,
+    principals_from,
+    steps_in,
+)
 from node.storage.books.personal_data import CONVERTERS, PersonalData
 from node.storage.books.replies import StoredPayment, StoredTransfer, is_applied, stored_payment, stored_transfer
 from node.storage.books.reservations import COURT, NOBODY, HeldChain, held_chain_in, reserved_for_in
@@ -413,6 +422,23 @@ class LedgerReader:
         Each result also has the reference of the next unread transfer, or 0 if the history ends there. The scan also
         stops once it has read `archived_max` archived entries.
         """
+        with self._scanned_batches(archived_max) as batches:
+            return [
+                payments_made(batches, *one, transfers_max, codes) for one in zip(accounts, references, strict=True)
+            ]
+
+    def principals_from(self, payer: int, account: int, since_ns: int, transfers_max: int) -> list[int] | None:
+        """Return the references of the principal legs from `payer` in an account's history, newest first.
+
+        Return None if the account has more than `transfers_max` transfers since `since_ns`.
+        """
+        _, newest = self.newest_move(account)
+        with self._scanned_batches() as batches:
+            scanned = [*islice(principals_from(batches, payer, account, newest, since_ns), transfers_max + 1)]
+        return [*filter(None, scanned)] if len(scanned) <= transfers_max else None
+
+    @contextmanager
+    def _scanned_batches(self, archived_max: float = math.inf) -> Iterator[Batches]:
         memtables = self._memtables()  # read first: their batches are on disk before they are dropped
         with self._db.stored_batches() as stored:
 
@@ -422,10 +448,7 @@ class LedgerReader:
                         return batch
                 return stored(position)
 
-            batches = Batches(read, self._db.archived_position, archived_max)
-            return [
-                payments_made(batches, *one, transfers_max, codes) for one in zip(accounts, references, strict=True)
-            ]
+            yield Batches(read, self._db.archived_position, archived_max)
 
     def behind(self, reference: int, account_number: int) -> int:
         """Return the reference of the account's previous transfer, or 0.

@@ -6,7 +6,7 @@ Every USSD dial does this, so it reads single words from stored batches instead 
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Set
+from collections.abc import Callable, Iterator, Set
 from typing import Any, NamedTuple
 
 from msgspec import Struct
@@ -88,6 +88,20 @@ def payments_made(
                 )
         reference = debit_previous if debit == account else credit_previous
     return made, reference
+
+
+def principals_from(batches: Batches, payer: int, account: int, reference: int, since_ns: int) -> Iterator[int]:
+    """Scan the account's transfers back to `since_ns`. Yield the reference of a principal from `payer`, or else 0."""
+    while reference:
+        batch, _, transfers_at = batches[reference >> OFFSET_BITS]
+        if batch.timestamp_ns < since_ns:
+            return
+        offset = reference & _OFFSET_MASK
+        debit, _, _, code, _ = _LEG.unpack_from(batch.entry, transfers_at + offset * _LEG_BYTES)
+        debit_previous, credit_previous, original = _LINKS.unpack_from(batch.outcomes.data, offset * _LINKS_BYTES)
+        debit = debit or _debit_account(batches, original)
+        yield reference if debit == payer and code in PRINCIPALS else 0
+        reference = debit_previous if debit == account else credit_previous
 
 
 def _debit_account(batches: Batches, reference: int) -> int:

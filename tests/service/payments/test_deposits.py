@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import random
-from itertools import count
+from itertools import count, product
+from unittest.mock import patch
 
 import pytest
 from kibubu.payments.v1 import payments_pb2
 
-from node.ledger.statuses import PaymentKind
+from kibubu_client import pack_transfer
+from node.ledger.entry import encode_entry
+from node.ledger.records import TransferFlag, reference_of
+from node.ledger.statuses import PaymentKind, TransferCode
 from node.service.payments.stages.pricing import DEPOSITS_WALK_MAX
 from tests.service.leader import Leader, available_minor
-from tests.service.one_node import OneNode, raw
+from tests.service.one_node import START_NS, OneNode, raw
 
 HOUR_NS = 3_600 * 10**9
 CASH_IN, REVERSAL = payments_pb2.PAYMENT_KIND_CASH_IN, payments_pb2.PAYMENT_KIND_REVERSAL
@@ -99,6 +103,39 @@ async def test_no_piece_hides_behind_other_transfers(counter, transfers, earned_
     for _ in range(transfers):
         await counter.deposit(5_000, agent="20002")
     assert await counter.deposit(50_000) == earned_minor
+
+
+async def test_only_the_agents_own_deposits_are_read_in_full(counter):
+    await counter.deposit(50_000)
+    for _ in range(20):
+        await counter.deposit(5_000, agent="20002")
+    store = counter.node.store
+    with patch.object(store, "transfer_at", wraps=store.transfer_at) as read:
+        assert await counter.deposit(100_000) == 100
+    assert read.call_count == 1
+
+
+def test_scan_for_deposits_equals_the_full_history(node):
+    chance, people, store = random.Random(0), node.people(), node.store
+    accounts = [people[name] for name in ("wanjiku", "otieno", "achieng")]
+    for number in range(1, 41):
+        end, code = chance.choice([0, TransferFlag.POST, TransferFlag.VOID]), chance.choice([1, TransferCode.PRINCIPAL])
+        flags = TransferFlag.PENDING if end else 0
+        transfers = pack_transfer(number, *chance.sample(accounts, 2), 100, ledger=404, code=code, flags=flags)
+        if end:  # It does not name its accounts.
+            transfers += pack_transfer(100 + number, 0, 0, 0, ledger=0, code=code, flags=end, pending_id=number)
+        assert not node.write(encode_entry(START_NS + number * HOUR_NS, transfers=transfers)).replies["status"].any()
+        if number == 20:
+            store.checkpoint(wait=True)
+    for payer, account, since_ns in product(accounts, accounts, (0, START_NS + 10 * HOUR_NS)):
+        history = [one for one in store.statement(account, 0, 100) if one.timestamp_ns >= since_ns]
+        expected = [
+            reference_of(one.position, one.offset)
+            for one in history
+            if (one.record["debit_account"], one.record["code"]) == (payer, TransferCode.PRINCIPAL)
+        ]
+        assert store.principals_from(payer, account, since_ns, len(history)) == expected
+        assert store.principals_from(payer, account, since_ns, len(history) - 1) is None
 
 
 @pytest.mark.parametrize("seed", range(5))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kibubu_client.currencies import BY_NUMBER
-from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
+from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.ledger.tiers import DAY_S, NS
 from node.ledger.usage import LAST_IN
 from node.payments.kinds import Agent
@@ -16,7 +16,7 @@ from node.service.payments.order import NOT_PRICED, OK, Order
 from node.service.payments.rules import StagedPayment
 from node.service.payments.view import LedgerView
 
-DEPOSITS_WALK_MAX = 200  # Transfers read from one account's day. Each takes the leader a tenth of a millisecond.
+DEPOSITS_WALK_MAX = 200  # Transfers scanned in one account's day.
 NEW_CUSTOMER_DAYS = 30
 BEARER_IS_CHOSEN = frozenset({PaymentKind.PAY_BILL, PaymentKind.PAY_TILL})  # The merchant chooses who pays the fee.
 
@@ -43,17 +43,14 @@ def earned_commission_minor(
     since_ns, largest_minor = tariff.clock.midnight_ns(now_ns), 0
     if not is_pooled and view.store.columns.item(payee, LAST_IN) < since_ns:
         return 0
-    for walked, transfer in enumerate(view.history.transfers(agent if is_pooled else payee)):
-        if transfer.timestamp_ns < since_ns:
-            break
-        record = transfer.record
-        if walked == DEPOSITS_WALK_MAX:
-            largest_minor = amount_minor
-        elif int(record["debit_account"]) == agent and int(record["code"]) == TransferCode.PRINCIPAL:
-            minor, to = int(record["amount_minor"]), int(record["credit_account"])
-            counts = minor > largest_minor and (to == payee or (is_pooled and _is_unproven(view, agent, now_ns, to)))
-            if counts and view.history.returned_minor(payment_id_of(transfer)) < minor:
-                largest_minor = min(minor, amount_minor)
+    deposits = view.store.principals_from(agent, agent if is_pooled else payee, since_ns, DEPOSITS_WALK_MAX)
+    if deposits is None:
+        return tariff.commission_minor(kind, amount_minor)
+    for transfer in map(view.store.transfer_at, deposits):
+        minor, to = int(transfer.record["amount_minor"]), int(transfer.record["credit_account"])
+        counts = minor > largest_minor and (to == payee or (is_pooled and _is_unproven(view, agent, now_ns, to)))
+        if counts and view.history.returned_minor(payment_id_of(transfer)) < minor:
+            largest_minor = min(minor, amount_minor)
         if largest_minor == amount_minor:
             break
     return tariff.commission_minor(kind, largest_minor) if largest_minor else 0
