@@ -1,4 +1,4 @@
-"""Scans an account's history for the payments that it made, several times faster than reading each transfer.
+"""Scans an account's history for payments and deposits, several times faster than reading each transfer.
 
 Every USSD dial does this, so it reads single words from stored batches instead of decoding whole records.
 """
@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from msgspec import Struct
 
 from node.ledger.entry import HEADER
-from node.ledger.history import AppliedBatch
+from node.ledger.history import AppliedBatch, BrokenHistoryError
 from node.ledger.layout import O_CREDIT_PREVIOUS, O_DEBIT_PREVIOUS
 from node.ledger.records import OFFSET_BITS, OUTCOME, PAYMENT, TRANSFER, TransferFlag, reference_of
 from node.ledger.statuses import TransferCode
@@ -97,9 +97,11 @@ def principals_from(batches: Batches, payer: int, account: int, reference: int, 
         if batch.timestamp_ns < since_ns:
             return
         offset = reference & _OFFSET_MASK
-        debit, _, _, code, _ = _LEG.unpack_from(batch.entry, transfers_at + offset * _LEG_BYTES)
+        debit, credit, _, code, _ = _LEG.unpack_from(batch.entry, transfers_at + offset * _LEG_BYTES)
         debit_previous, credit_previous, original = _LINKS.unpack_from(batch.outcomes.data, offset * _LINKS_BYTES)
         debit = debit or _debit_account(batches, original)
+        if debit != account and credit not in (account, 0):
+            raise BrokenHistoryError(f"the history of account {account} leads to another account's transfer")
         yield reference if debit == payer and code in PRINCIPALS else 0
         reference = debit_previous if debit == account else credit_previous
 
