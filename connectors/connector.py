@@ -44,7 +44,7 @@ class Connector:
         self._with_lookups = [partner.name for partner in partners if partner.adapter.deliveries != {"airtime"}]
         self._busy = set(self.partners)
         self._backlogs: dict[str, int] = {}  # by partner, the action for which the leader may have more
-        self._has_room = asyncio.Event()  # all calls of one of those have finished
+        self._has_room = asyncio.Event()  # set when all running calls for a backlog have finished
         self._answers = Batcher(self._send_answers)
 
     async def run(self) -> None:
@@ -70,7 +70,7 @@ class Connector:
         if not await self.claim() and len(self._unreported) < BATCH_MAX:
             if all(self.partners[name].in_flight[action] for name, action in self._backlogs.items()):
                 self._has_room.clear()  # Waiting for the new calls too joins two small batches into one.
-            with suppress(TimeoutError):  # One slow send must not keep a partner's other places empty for long.
+            with suppress(TimeoutError):  # One slow send must not leave a partner's capacity unused for long.
                 async with asyncio.timeout(POLL_S if self._backlogs else BATCH_WAIT_S):
                     await self._has_room.wait()
         return True
