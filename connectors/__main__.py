@@ -19,6 +19,7 @@ from connectors.metrics import Metrics
 from connectors.partner import Partner
 from kibubu_client.leader import LeaderCaller
 from kibubu_client.tls_source import source_of
+from kibubu_shared.process.serving_loop import ServingLoop
 from kibubu_shared.process.start import begin, refuse, until_stopped
 
 LEADER_DEADLINE_S = 20.0  # for all attempts of one call; the client gives each attempt at most 3 s
@@ -51,7 +52,7 @@ def main() -> int:
         "connectors", "python -m connectors", __doc__, load_config, lambda config: source_of(config.tls)
     )
     try:
-        uvloop.run(serve(config, Metrics(registry)))
+        uvloop.run(serve(config, Metrics(registry)), loop_factory=ServingLoop)
     except OSError as error:
         refuse("connectors", error)
     return 0

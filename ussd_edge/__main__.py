@@ -13,6 +13,7 @@ from prometheus_client import CollectorRegistry, Gauge
 
 from kibubu_client import Client
 from kibubu_client.tls_source import source_of
+from kibubu_shared.process.serving_loop import ServingLoop
 from kibubu_shared.process.start import begin, refuse, until_stopped
 from kibubu_shared.process.tuning import freeze_startup_objects
 from ussd_edge import workers
@@ -114,7 +115,7 @@ def main() -> int:
         "edge", "python -m ussd_edge", __doc__, _load, lambda config: source_of(config.tls),
         https=lambda config: config.https,
     )  # fmt: skip
-    return uvloop.run(_serve(config, registry))
+    return uvloop.run(_serve(config, registry), loop_factory=ServingLoop)
 
 
 if __name__ == "__main__":

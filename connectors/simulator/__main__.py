@@ -26,6 +26,7 @@ from connectors.simulator.wallets import Wallets, WalletsTable
 from kibubu_shared.process.addresses import is_loopback
 from kibubu_shared.process.config import ConfigError, Table, reading
 from kibubu_shared.process.settings import Address, FilePath, Listen, OperatorTable, host_and_port
+from kibubu_shared.process.serving_loop import ServingLoop
 from kibubu_shared.process.start import begin, refuse, until_stopped
 
 STEP_S = 2.0
@@ -106,7 +107,10 @@ async def serve(file: SimulatorFile, secret: str) -> None:
 def main() -> int:
     config, _ = begin("simulator", "python -m connectors.simulator", __doc__, load_config)
     try:
-        uvloop.run(until_stopped(serve(config.file, text_secret(config.file.secret_file, "secret_file"))))
+        uvloop.run(
+            until_stopped(serve(config.file, text_secret(config.file.secret_file, "secret_file"))),
+            loop_factory=ServingLoop,
+        )
     except (ConfigError, OSError) as error:
         refuse("simulator", error)
     return 0

@@ -16,6 +16,7 @@ HEAD_BYTES_MAX = 64 * 1_024  # for the request line and headers; uvicorn has no 
 KEEP_ALIVE_S = 30.0  # the time allowed between a response and the next request, and for reading a response
 STOP_S = 3.0  # the grace period for requests in progress at SIGTERM
 CLIENT_CERTIFICATE = "client_certificate"  # key in a request's `state`: the verified certificate as DER
+_LOOP = "kibubu_shared.process.serving_loop:ServingLoop"
 
 
 def serve(
@@ -35,7 +36,7 @@ def serve(
     """
     protocol: Any = functools.partial(TimedHttpProtocol, request_s=request_s, silent={})
     uvicorn.run(
-        app, host=address[0], port=address[1], loop="uvloop", http=protocol, ws="none", lifespan="on",
+        app, host=address[0], port=address[1], loop=_LOOP, http=protocol, ws="none", lifespan="on",
         access_log=False, log_config=None, server_header=False, proxy_headers=False, limit_concurrency=connections_max,
         timeout_keep_alive=keep_alive_s, timeout_graceful_shutdown=stop_s,  # type: ignore[arg-type]
         ssl_context_factory=None if tls is None else lambda config, default: tls,
