@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
+from itertools import compress
 
-from kibubu.business.v1.operations_pb2 import Operation
-from kibubu.payments.v1.payments_pb2 import PayRequest
+from kibubu.business.v1.operations_pb2 import WAIT_CUSTOMER, Operation
+from kibubu.payments.v1.payments_pb2 import Payment, PayRequest
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
@@ -75,8 +77,37 @@ def _of_operation(
         requester = operation.transaction.requester
         promise = replace(order.promise, requester=(requester.name, requester.number))
         return replace(order, promise=promise).refused(requests.problem(due))
-    number = stored.number_of(due.pay_request_id)
-    signing = Signing(alone_on=number, recheck=partial(requests.problem, due), if_refused=partial(_ending, number))
+    return _signed(requests, operation, order)
+
+
+def open_orders(view: LedgerView, payments: Sequence[Payment]) -> dict[int, Order]:
+    """Return what `pay` does for the payments that match an open API request of a till or a paybill, by index."""
+    requests, now_ns, found = PayRequests(view), view.time_ns(), {}
+    callers = [view.parties.caller(view.tariffs.ledger_of(one.currency), (), one, 0) for one in payments]
+    ids = [
+        one.original_payment_id or requests.numbered(account, one.pay_request_number)
+        for one, (_, account) in zip(payments, callers, strict=True)
+    ]
+    for at, operation in enumerate([stored.read(view.store, one) for one in ids]):
+        if operation is not None and operation.wait == WAIT_CUSTOMER and now_ns < operation.expire_time_ns:
+            due, payment = operation.transaction, payments[at]
+            is_own = callers[at] == ((payer := due.payer).number, payer.account_number)
+            is_same = payment.currency == due.currency and payment.amount_minor in (0, due.amount_minor)
+            if is_own and is_same and due.kind == payment.kind:
+                found[at] = operation
+    orders = {}
+    for at in compress(found, requests.are_unanswered([ids[at] for at in found])):
+        order = payment_orders.order_of(view, found[at], int.from_bytes(payments[at].payment_id))
+        if isinstance(order, Order) and not order.refusal and not order.posting.waits_as:
+            orders[at] = _signed(requests, found[at], order)
+    return orders
+
+
+def _signed(requests: PayRequests, operation: Operation, order: Order) -> Order:
+    number = order.posting.first_id
+    signing = Signing(
+        alone_on=number, recheck=lambda: requests.problem(request_of(operation)), if_refused=partial(_ending, number)
+    )
     return replace(order, signing=signing)
 
 

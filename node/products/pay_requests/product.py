@@ -15,6 +15,7 @@ from node.products.pay_requests.servicer import PayRequestsServicer
 from node.products.pay_requests.terms import PAY_REQUEST_OF_BILLER, PAY_REQUEST_OF_TILL
 from node.service.operations import stored
 from node.service.operations.stored import OPERATION
+from node.service.payments.extensions import StoredOrders
 from node.service.payments.holdings import Holdings, scheduled
 from node.service.payments.view import LedgerView
 from node.service.product import NodeParts, Notification, PaymentType, Product, Service
@@ -55,7 +56,7 @@ PRODUCT = Product(
         PaymentType(
             PAY_REQUEST_OF_TILL,
             ("Request paid", "Payment of a request"),
-            orders.pay,
+            StoredOrders(orders.pay, orders.open_orders),
             variants=[PAY_REQUEST_OF_BILLER],
             find_original=lambda view, payment: PayRequests(view).paid_by(payment),
         )

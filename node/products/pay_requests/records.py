@@ -13,6 +13,7 @@ first leg has the operation's ID, and a refusal writes a record in the same log 
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections.abc import Sequence
 
 from kibubu.business.v1.common_pb2 import REASON_EXPIRED, REASON_PAYER_BUSY, REASON_UNAVAILABLE
 from kibubu.business.v1.operations_pb2 import WAIT_CUSTOMER, Operation
@@ -198,6 +199,13 @@ class PayRequests:
 
     def problem(self, request: pb.PayRequest) -> PaymentStatus:
         return PROBLEMS.get(self.state(request), PaymentStatus.OK)
+
+    def are_unanswered(self, operation_ids: Sequence[bytes]) -> list[bool]:
+        """Return for each operation whether no payment, refusal, decline or request from a phone has its ID."""
+        store, keys, numbers = self._store, [*map(BYTES_KEY, operation_ids)], [*map(int.from_bytes, operation_ids)]
+        declines = [store.remembered(derived_id(number, "declined").to_bytes(16, "big")) for number in numbers]
+        records = [store.document_bodies(one.name, keys) for one in (REFUSED, REQUEST)]
+        return [not any(found) for found in zip(store.are_used(numbers), declines, *records, strict=True)]
 
     def refusal(self, pay_request_id: bytes) -> int:
         """Return the status with which the customer's response ended the request unpaid, or 0 if it has not."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -31,6 +31,21 @@ class RoutedOrders:
     make_order: OrderMaker
     payee_account: Callable[[LedgerView, Payment, int, str, int], int]
     posting: Posting
+
+    def __call__(self, view: LedgerView, request: Request) -> Order | PaymentStatus:
+        return self.make_order(view, request)
+
+
+@dataclass(frozen=True, slots=True)
+class StoredOrders:
+    """An `OrderMaker` whose payments approve stored orders, and keep the fast path.
+
+    `open_orders` returns by index the orders of those payments that have no refusal and would pass their `recheck`.
+    Each must have a claim that keeps it valid, and a `Posting` with only `first_id`.
+    """
+
+    make_order: OrderMaker
+    open_orders: Callable[[LedgerView, Sequence[Payment]], dict[int, Order]]
 
     def __call__(self, view: LedgerView, request: Request) -> Order | PaymentStatus:
         return self.make_order(view, request)

@@ -251,6 +251,8 @@ class PaymentPipeline:
                 # Several people can sign for a business, so its payment needs the key of `Repeats.key_of`.
                 if fast.tables[fast.rows.item(row, TABLE)].terms.payer_kinds and fast.requests[row].refuse_repeat:
                     payment.repeat_key = payers[row], fast.rows.item(row, PAYEE), fast.rows.item(row, AMOUNT)
+                if row in fast.orders:
+                    payment.claim = fast.orders[row].signing.alone_on
                 if queue.add_if_free(payment):
                     batch.append(payment)
                     continue
@@ -305,7 +307,7 @@ class PaymentPipeline:
                 await self._admission.submit(wait_s=None, term=term)  # An empty entry, applied after the revocation.
             revoked, watch = watch.accounts, self._admission.revocations.watch()
             for one in batch:
-                if one.lock_account in revoked:  # Only the staged path validates a payment again.
+                if one.lock_account in revoked or one.claim:  # Only the staged path validates a payment again.
                     (one.source, one.pin), one.row = one.order_and_pin(), -1
 
     async def _ask_payee(self, payment: QueuedPayment) -> None:

@@ -105,13 +105,15 @@ class PaymentQueue:
 
     def add_if_free(self, payment: QueuedPayment) -> bool:
         """Add a fast-path payment only if it can have its lock at once. The caller puts it into a micro-batch."""
-        if payment.lock_account in self._locks or payment.payment_id in self.by_id:
+        if payment.lock_account in self._locks or payment.payment_id in self.by_id or payment.claim in self.claims:
             return False
         if payment.repeat_key is not None:
             if payment.repeat_key in self._duplicates:
                 return False
             self._duplicates[payment.repeat_key] = deque()
         self._locks[payment.lock_account], self.by_id[payment.payment_id] = [], payment
+        if payment.claim:
+            self.claims.add(payment.claim)
         return True
 
     def add(self, payment: QueuedPayment) -> None:

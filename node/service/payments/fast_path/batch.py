@@ -32,6 +32,7 @@ from node.service.payments.stages.risk import FastRisks, Mask
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Applied
 from node.service.rpc.packing import packed_items
+from node.storage.books.memtable import id_key, id_words
 from node.storage.books.selections import ranges
 
 
@@ -59,6 +60,7 @@ class FastBatch(Struct, frozen=True):
     payee_names: Sequence[str]
     requests: Sequence[payments_pb2.Payment]
     fundings: Mapping[int, Funding]  # By row.
+    orders: Mapping[int, Order] = {}  # By row, for the payments of `StoredOrders`.
     places: Int64s = NO_ROWS  # Each row's place in the micro-batch. `placed` sets it.
     risks: FastRisks = FastRisks()  # `split` and `unscored` set it.
 
@@ -116,7 +118,8 @@ class FastBatch(Struct, frozen=True):
     def _only(self, kept: Sequence[int]) -> FastBatch:
         names, requests = [self.payee_names[row] for row in kept], [self.requests[row] for row in kept]
         fundings = self.fundings and {at: self.fundings[row] for at, row in enumerate(kept) if row in self.fundings}
-        return FastBatch(self.rows.take(kept, axis=0), self.table_words, self.tables, names, requests, fundings)
+        orders = self.orders and {at: self.orders[row] for at, row in enumerate(kept) if row in self.orders}
+        return FastBatch(self.rows.take(kept, axis=0), self.table_words, self.tables, names, requests, fundings, orders)
 
     def _deposits(self) -> list[int]:
         """Return the rows whose commission goes to the payer. The kernels assume that it goes to the payee."""
@@ -148,7 +151,7 @@ class FastBatch(Struct, frozen=True):
         table, payment_id = self.tables[words[c.TABLE]], (words[c.ID_HI] & _LOW) << 64 | words[c.ID_LO] & _LOW
         payer, payee = words[c.PAYER], words[c.PAYEE]
         signer, posting = (payee, Posting(first_id=payment_id)) if self.is_bulk else (payer, table.posting)
-        order = Order(
+        order = self.orders.get(row) or Order(
             payment_id, table.terms, table.tariff.ledger, words[c.HASH] & _LOW, signer, payer, payee,
             self.payee_names[row], words[c.AMOUNT], self.rows[row, c.REFERENCE : c.FEE].tobytes().rstrip(b"\0"),
             posting=posting,
@@ -181,6 +184,9 @@ class FastBatch(Struct, frozen=True):
         )  # fmt: skip
         if self.fundings:
             legs[ranges(firsts[:-1], self.rows[:, c.FUNDING_LEGS])] = funding
+        if self.orders:
+            first_ids = id_words([id_key(order.posting.first_id) for order in self.orders.values()])
+            legs[(firsts[:-1] + self.rows[:, c.FUNDING_LEGS])[[*self.orders]], : layout.ID_HI + 1] = first_ids
         for row in self._deposits():
             legs[firsts.item(row + 1) - 1, layout.CREDIT] = self.rows.item(row, c.PAYER)
         return records, legs, firsts
@@ -223,9 +229,12 @@ class FastBatch(Struct, frozen=True):
             receipts.of_all(applied.position, offsets, now_ns, ledgers),
             [model if one else b"" for one in is_scored.tolist()],
         )
-        taxes = [*self._taxes()]
-        fields = np.append(_TEXTS, _fields(*[name for name, _ in taxes])) if taxes else _TEXTS
-        packed = packed_items(_NUMBERS, values, fields, [*texts, *[column for _, column in taxes]])
+        more = [*self._taxes()]
+        if orders := self.orders:
+            references = [orders[row].whole_reference.encode() if row in orders else b"" for row in range(len(self))]
+            more.append(("request_reference", references))
+        fields = np.append(_TEXTS, _fields(*[name for name, _ in more])) if more else _TEXTS
+        packed = packed_items(_NUMBERS, values, fields, [*texts, *[column for _, column in more]])
         return packed, np.flatnonzero(~went_through).tolist()
 
     def _taxes(self) -> Iterator[tuple[str, list[bytes]]]:

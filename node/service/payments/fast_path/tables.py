@@ -24,9 +24,10 @@ from node.payments.prices import TAX_MARK, Tax, TaxDue
 from node.payments.tariffs import Fee, Tariff
 from node.service.limits import REPEAT_WINDOW_S
 from node.service.payments.extensions import ORDER_MAKERS, RoutedOrders
-from node.service.payments.order import Posting
+from node.service.payments.order import Order, Posting
 from node.service.payments.plain_orders import RESERVED_AIRTIME, buy_airtime
 from node.service.payments.rules import FastRows, Funding, RowCheck
+from node.service.payments.stages.pricing import BEARER_IS_CHOSEN
 from node.service.payments.stages.validation import rules_of
 from node.service.payments.view import LedgerView
 
@@ -75,6 +76,7 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
         self.in_order: list[KindTable] = []
         self._words: list[tuple[int, ...]] = []
         self._bands: list[Int64s] = []
+        self._of_orders: dict[tuple[int, str, str, str], KindTable | None] = {}
         self._row_checks: dict[RowCheck, None] = {}
         self._concerns: list[tuple[int, Callable[[LedgerView, int, int], bool]]] = []  # With the table's number.
 
@@ -88,22 +90,31 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
         table = self[key] = self.add(KINDS[kind], currency, bearer, routed) if is_plain else None
         return table
 
+    def of_order(self, order: Order, currency: str) -> KindTable | None:
+        terms = order.terms
+        bearer = self._view.parties.bearer(order.payee_account) if terms.priced_as in BEARER_IS_CHOSEN else ""
+        if (key := (terms.kind, terms.payee_key, currency, bearer)) not in self._of_orders:
+            self._of_orders[key] = self.add(terms, currency, bearer, may_stop=False)
+        return self._of_orders[key]
+
     def add(
-        self, terms: KindTerms, currency: str, bearer: str = "", routed: RoutedOrders | None = None
-    ) -> KindTable | None:
+        self, terms: KindTerms, currency: str, bearer: str = "", routed: RoutedOrders | None = None, *,
+        may_stop: bool = True,
+    ) -> KindTable | None:  # fmt: skip
+        priced_as = terms.priced_as or terms.kind
         tariff = self._view.tariffs.in_force(self._view.tariffs.ledger_of(currency), self.now_ns)
-        if tariff is None or (terms.is_priced and terms.kind not in tariff.tables):
+        if tariff is None or (terms.is_priced and priced_as not in tariff.tables):
             return None
         parties, posting = self._view.parties, Posting()
         bands, version, minimum_minor, stop_s = c.FREE, 0, 1, 0
         if terms.is_priced:
-            prices = tariff.tables[terms.kind]
-            bands, version = self._known.of(tariff, terms.kind, bearer), tariff.version
-            minimum_minor, stop_s = prices.minimum_minor, 0 if terms.only_in_batch else prices.stop_s
-        if not len(bands) or (terms.kind in tariff.commissions and terms.kind not in (_K.CASH_IN, _K.CASH_OUT)):
+            prices = tariff.tables[priced_as]
+            bands, version = self._known.of(tariff, priced_as, bearer), tariff.version
+            minimum_minor, stop_s = prices.minimum_minor, prices.stop_s if may_stop and not terms.only_in_batch else 0
+        if not len(bands) or (priced_as in tariff.commissions and terms.kind not in (_K.CASH_IN, _K.CASH_OUT)):
             return None
         fees, excise = parties.operators(tariff.ledger)
-        taxes, of_taxes = tariff.taxes_by_kind[terms.kind] if terms.is_priced else (), list[int]()
+        taxes, of_taxes = tariff.taxes_by_kind[priced_as] if terms.is_priced else (), list[int]()
         for tax in taxes:
             name = struct.unpack("<3q", tax.name.encode().ljust(24, b"\0"))
             of_taxes += parties.tax_account(tariff.ledger, tax.account), TAX_MARK, *name

@@ -170,8 +170,7 @@ def _operator_rules(view: LedgerView, payment: StagedPayment, context: Context) 
 _CHECKED = OnFastPath.CHECKED
 # The comment after each rule names the place where the fast path handles it.
 RULES = (
-    # Fast-path payments have no `recheck` and answer no challenge.
-    PaymentRule("order still valid", _recheck, Phase.RECHECK, OnFastPath.NOT_APPLICABLE, EVERY_KIND),
+    PaymentRule("order still valid", _recheck, Phase.RECHECK, _CHECKED, EVERY_KIND),  # StoredOrders.open_orders
     PaymentRule("order and price", _order_and_price, Phase.ORDER, _CHECKED, EVERY_KIND),  # find_parties, `clear`
     PaymentRule("fraud lists", _blocklist, Phase.ORDER, _CHECKED, _LISTED_WITHOUT_PIN),  # FastValidator.validate
     PaymentRule(  # fast_path.clear
