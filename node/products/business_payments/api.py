@@ -196,6 +196,9 @@ class PayKind(OrderKind):
                 )
 
     def advance(self, draft: Draft, operation: pb.Operation) -> Next | None:
+        posted = draft.payments.get(operation.operation_id) if draft.woken else None
+        if posted is not None and self._paying.complete(operation, posted):
+            return None
         transaction = operation.transaction
         if operation.request_number:
             return self._answered(draft, operation)
@@ -209,8 +212,6 @@ class PayKind(OrderKind):
         return self._paying.advance(operation, transaction.payee.account_number)
 
     def _answered(self, draft: Draft, operation: pb.Operation) -> Next | None:
-        if draft.woken and (payment := draft.payments.get(operation.operation_id)) is not None:
-            return self._paying.settle(operation, payment)
         if (leg := self._view.store.lookup_transfer(stored.number_of(operation.operation_id))) is not None:
             return self._paying.settle(operation, self._view.history.payment_of(leg))
         if status := self._requests.refusal(operation.operation_id):

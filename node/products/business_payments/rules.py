@@ -29,6 +29,7 @@ from node.service.api_keys.keys import Keys
 from node.service.operations import operation_limits, parties, stored
 from node.service.operations.kinds import Next
 from node.service.operations.payment_orders import check_currency, content_hash_of, order_of, with_plain_spaces
+from node.service.operations.posted import Posted
 from node.service.operations.reading import Transactions
 from node.service.operations.refusals import RefusedError, refused_by
 from node.service.payments.order import OK, Order, Signing
@@ -215,10 +216,24 @@ class OperationPayer:
         if operation.state != STATE_COMPLETED:
             reserved = reference_of(payment.position, int(payment.record["first_transfer"]))
             return Next(until=lambda: self._view.store.pending_end(reserved) > 0)
-        key = self._keys.find(operation.key_id)
-        if key is not None and RIGHT_READ in key.rights and parties.own_account(key, operation.account_number):
+        if self._may_read_balance(operation):
             operation.transaction.balance_minor = self._transactions.balance_minor(payment, operation.account_number)
         return None
+
+    def complete(self, operation: Operation, posted: Posted) -> bool:
+        """Do what `settle` does for a payment that was posted at once. Return False if `settle` must decide."""
+        balance_minor, transaction = posted.available_minor.get(operation.account_number), operation.transaction
+        if balance_minor is None or posted.content_hash != content_hash_of(operation):
+            return False
+        transaction.MergeFrom(posted.result)
+        operation.state = STATE_COMPLETED
+        if self._may_read_balance(operation):
+            transaction.balance_minor = balance_minor
+        return True
+
+    def _may_read_balance(self, operation: Operation) -> bool:
+        key = self._keys.find(operation.key_id)
+        return key is not None and RIGHT_READ in key.rights and bool(parties.own_account(key, operation.account_number))
 
     async def _pay_validated(self, operation: Operation, turn_account: int, check: Check) -> None:
         """Make a payment that the payee must validate, limiting how many of one business's payments do so at once.

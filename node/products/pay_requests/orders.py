@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from functools import partial
 from itertools import compress
 
-from kibubu.business.v1.operations_pb2 import WAIT_CUSTOMER, Operation
+from kibubu.business.v1.operations_pb2 import Operation
 from kibubu.payments.v1.payments_pb2 import Payment, PayRequest
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
@@ -89,11 +89,11 @@ def open_orders(view: LedgerView, payments: Sequence[Payment]) -> dict[int, Orde
         for one, (_, account) in zip(payments, callers, strict=True)
     ]
     for at, operation in enumerate([stored.read(view.store, one) for one in ids]):
-        if operation is not None and operation.wait == WAIT_CUSTOMER and now_ns < operation.expire_time_ns:
+        if operation is not None and operation.request_number and now_ns < operation.expire_time_ns:
             due, payment = operation.transaction, payments[at]
             is_own = callers[at] == ((payer := due.payer).number, payer.account_number)
             is_same = payment.currency == due.currency and payment.amount_minor in (0, due.amount_minor)
-            if is_own and is_same and due.kind == payment.kind:
+            if is_own and is_same and due.kind == payment.kind and not stored.is_final(operation):
                 found[at] = operation
     orders = {}
     for at in compress(found, requests.are_unanswered([ids[at] for at in found])):

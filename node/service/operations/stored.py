@@ -10,23 +10,19 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from contextlib import suppress
 from copy import deepcopy
-from functools import cached_property, partial
+from functools import cached_property
 
 from kibubu.business.v1.operations_pb2 import STATE_PENDING, Operation
 from kibubu.business.v1.operations_pb2 import AccountOperationsPage as Page
 
-from node.ledger.records import OFFSET_BITS, reference_of
 from node.ledger.ruleset import SAFEGUARDS
 from node.service import sources
 from node.service.operations.personal_data import DETAILS, N, remove_names, take_details
-from node.service.payments.history import id_of
+from node.service.operations.posted import Posted, posted_payments
 from node.service.records.codecs import BYTES_KEY, TEXT_KEY, JsonRecord, plain_proto, versioned_json, versioned_proto
 from node.service.records.record_type import K, RecordType
 from node.service.records.transaction import Transaction
-from node.storage.batch_codec import OpenBatch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
-from node.storage.books.memtable import id_key, id_words
-from node.storage.books.replies import stored_payment
 
 OPERATION = RecordType(
     "operation", BYTES_KEY, versioned_proto(Operation), is_finished=lambda one: one.state != STATE_PENDING
@@ -77,16 +73,6 @@ def of_payment(store: LedgerStore, payment: StoredPayment) -> Operation | None:
     return None
 
 
-def _paid_in(by_leg: dict[int, bytes], opened: OpenBatch) -> list[tuple[bytes, StoredPayment]]:
-    """Return the operations that an entry pays, each with its payment. `by_leg` maps references to operation IDs."""
-    start, payments = reference_of(opened.batch.position, 0), opened.entry.payments
-    return [
-        (by_leg[start + first], stored_payment(opened, at))
-        for at, first in enumerate(payments["first_transfer"].tolist())
-        if start + first in by_leg and payments["legs"].item(at)
-    ]
-
-
 class Draft(Transaction):
     """A transaction over operations, which can also hold the payment pipeline's claims.
 
@@ -102,15 +88,10 @@ class Draft(Transaction):
         self.woken: Sequence[bytes] = ()  # the operations that the batch is about to advance
 
     @cached_property
-    def payments(self) -> dict[bytes, StoredPayment]:
+    def payments(self) -> dict[bytes, Posted]:
         """The payments of the woken operations, read together. An operation that is absent may still have one."""
-        store = self._store
         with suppress(Exception):  # Each operation then reads its own payment, so the error fails only one.
-            legs = store.references(id_words(id_key(number_of(one)) for one in self.woken)).tolist()
-            take = partial(_paid_in, dict(zip(legs, self.woken, strict=True)))
-            paid = [one for at in {leg >> OFFSET_BITS for leg in legs if leg} for one in store.from_entry(at, take)]
-            firsts = set(store.payment_references([id_of(one) for _, one in paid]))  # A reused ID has no effect.
-            return {key: one for key, one in paid if reference_of(one.position, one.offset) in firsts}
+            return posted_payments(self._store, self.woken)
         return {}
 
     def operation(self, operation_id: bytes) -> Operation | None:

@@ -52,6 +52,7 @@ _SOMEBODY_WAS_PAID = {  # The kind of the payment that came first, or None if it
     PaymentStatus.REQUEST_ALREADY_PAID: PaymentKind.PAY_REQUEST,
 }
 _WENT_BACK = frozenset({Status.PENDING_TRANSFER_ALREADY_VOIDED, Status.PENDING_TRANSFER_EXPIRED})
+WITH_PAYEE_FEE = frozenset({PaymentKind.PAY_BILL, PaymentKind.PAY_TILL, PaymentKind.PAY_REQUEST})
 _VOID = int(TransferFlag.VOID)
 
 
@@ -225,7 +226,7 @@ def _sum_minor(transfers: Records, code: TransferCode) -> int:
 
 def payee_fee_minor_in(transfers: Records, excise_minor: int, terms: KindTerms) -> int:
     """Return the payee's fee including its excise duty. The excise leg holds both parties' duty."""
-    if terms.kind not in (PaymentKind.PAY_BILL, PaymentKind.PAY_TILL, PaymentKind.PAY_REQUEST):
+    if terms.kind not in WITH_PAYEE_FEE:
         return 0
     excise_of_both = _sum_minor(transfers, TransferCode.EXCISE_DUTY)
     return _sum_minor(transfers, TransferCode.PAYEE_FEE) + excise_of_both - excise_minor

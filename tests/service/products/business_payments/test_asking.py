@@ -64,7 +64,7 @@ async def test_requests_answered_in_one_entry_each_get_their_own_payment(
     payers = shop.town.parties([AccountKind.CUSTOMER] * 4, shillings=1_000)
     amounts_minor = 10_000, 60_000, 500_000, 70_000
     asked = [await shop.run(pay(one, shop.paybill, minor)) for one, minor in zip(payers, amounts_minor, strict=True)]
-    unused = "payments.history.PaymentHistory.payment_of" if is_read_together else "operations.stored._paid_in"
+    unused = "payments.history.PaymentHistory.payment_of" if is_read_together else "operations.posted._posted_in"
     monkeypatch.setattr(f"node.service.{unused}", unreadable)
     outcomes = await asyncio.gather(*map(shop.enter_pin, asked, ["0000", PIN, PIN, PIN]))
     done = [await shop.later(one) for one in asked]
