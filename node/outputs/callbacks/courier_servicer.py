@@ -17,7 +17,6 @@ from typing import Any
 from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.business.v1 import callbacks_pb2_grpc
 
-from node.ledger.columns import Column
 from node.ledger.statuses import PaymentKind, TransferCode
 from node.outputs.callbacks import limits, records
 from node.outputs.callbacks.deliveries import shortened
@@ -32,7 +31,6 @@ from node.service.rpc.errors import InvalidRequestError, NotAppliedError
 from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 
-_KIND = int(Column.KIND)
 _NOT_VALIDATED = frozenset({*RETURNS, PaymentKind.REDEEM_VOUCHER})  # This money has already left its payer.
 _REPORT_S = 0.25  # extra time for the edge to report a receiver's timeout
 
@@ -62,7 +60,7 @@ class Validations:
         self._open_of: Counter[str] = Counter()
 
     def may_ask(self, account: int) -> bool:
-        if self._view.store.columns.item(account, _KIND) not in MERCHANTS:
+        if self._view.store.account_kind(account) not in MERCHANTS:
             return False
         registration = self._registrations.of(account)
         return registration is not None and bool(registration.validation_url) and not registration.is_validation_off

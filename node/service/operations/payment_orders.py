@@ -154,7 +154,7 @@ def check_possible(view: LedgerView, transaction: Transaction, now_ns: int) -> N
         raise refused_by(PaymentStatus.PAYER_IS_PAYEE)
     if terms.payer_kinds and view.parties.kind_of(payer) not in terms.payer_kinds:
         raise refused_by(terms.not_of_payer_kind)
-    of_payee = [columns.item(payee, _FLAGS), view.parties.kind_of(payee)]
+    of_payee = [columns.item(payee, _FLAGS), view.store.account_kind(payee)]
     if status := refusal_of_parties(view, terms, columns.item(payer, _FLAGS), of_payee):
         raise refused_by(status)
     kind = terms.priced_as or terms.kind

@@ -19,7 +19,7 @@ from kibubu.business.v1.operations_pb2 import Operation, PersonalContext
 from msgspec import field
 from msgspec.structs import replace
 
-from node.ledger.columns import AccountKind, Column
+from node.ledger.columns import AccountKind
 from node.ledger.ruleset import SAFEGUARDS
 from node.service.payments.view import LedgerView
 from node.service.records.codecs import BYTES_KEY, JsonRecord, versioned_json
@@ -29,7 +29,7 @@ from node.storage.books.personal_data import Fields
 
 Named = Operation | Consent | Bill | BatchRow | StoredConsent | StoredBill | StoredBatchPart
 N = TypeVar("N", bound=Named)
-_CUSTOMER, _KIND = int(AccountKind.CUSTOMER), int(Column.KIND)
+_CUSTOMER = int(AccountKind.CUSTOMER)
 _NOTES = (
     "order.change_account.status_note", "order.change_account.holder_note",
     "account.status_note", "account.holder.note",
@@ -38,12 +38,7 @@ _NOTES = (
 
 def is_looked_up(store: LedgerStore, account: int) -> bool:
     """Return whether records omit this account's name. During an upgrade they keep it, because older nodes need it."""
-    exists = 0 < account <= store.accounts_total
-    return exists and store.rules >= SAFEGUARDS and store.columns.item(account, _KIND) == _CUSTOMER
-
-
-def _looked_up(store: LedgerStore, record: Named) -> list[Party]:
-    return [one for one in _parties(record) if (number := one.account_number) and is_looked_up(store, number)]
+    return store.account_kind(account) == _CUSTOMER and store.rules >= SAFEGUARDS
 
 
 def remove_names(store: LedgerStore, record: N) -> N:
@@ -67,15 +62,16 @@ def current_name(view: LedgerView, party: Party) -> str:
 
 def add_names(view: LedgerView, record: N) -> N:
     """Put the customers' current names into a record, and return it. They replace any that were stored."""
-    for party in _looked_up(view.store, record):
-        party.name = view.parties.name_of(party.account_number)
+    for party in _parties(record):
+        if (account := party.account_number) and is_looked_up(view.store, account):
+            party.name = view.parties.name_of(account)
     if isinstance(record, Operation) and _shows_customer(view.store, record):
         record.account.name = record.account.party.name
     return record
 
 
 def customers_in(store: LedgerStore, operation: Operation) -> list[int]:
-    return [party.account_number for party in _looked_up(store, operation)]
+    return [number for one in _parties(operation) if (number := one.account_number) and is_looked_up(store, number)]
 
 
 def remove_payer_name(store: LedgerStore, delivery: Delivery) -> None:
@@ -100,7 +96,8 @@ def _parties(record: Named) -> Sequence[Party]:
     if isinstance(record, Operation):
         if record.HasField("transaction"):
             payment = record.transaction
-            return payment.payer, payment.payee, payment.requester
+            sides = payment.payer, payment.payee
+            return (*sides, payment.requester) if payment.HasField("requester") else sides
         return record.account.party, *_parties(record.consent), *_parties(record.bill)
     if isinstance(record, Consent):
         return record.account, record.payee, *record.redeemers

@@ -41,6 +41,7 @@ from node.storage.disk.host import SYSTEM_HOST, Background, Host
 
 __all__ = ["EntryResult", "LedgerStore", "StoreConfig", "StoredPayment", "StoredTransfer", "UnknownReferenceError"]
 
+ACCOUNT_KINDS_CACHED_MAX = 65_536
 BUSY_TIMES = 5  # the number of checkpoints in one interval under load
 BUSY_BYTES = 1 << 20  # the least unwritten data that counts as load: about 1,400 payments
 
@@ -149,6 +150,7 @@ class LedgerStore(LedgerReader):
         self._applied_position = self._durable.position
         self._day_ends_ns = closings.next_end_ns(self._state.timestamp_ns)
         self._accounts_total = self._state.accounts_total
+        self._account_kinds: dict[int, int] = {}
         self._noted = (0, frozenset[int]())  # a number of accounts, and their ledgers
         self._check_time_zone()
         self._active = Memtable(self._state.ids)
@@ -204,6 +206,16 @@ class LedgerStore(LedgerReader):
     def accounts_total(self) -> int:
         """Return the number of accounts whose entries are fully applied, so that each has its row and its profile."""
         return self._accounts_total
+
+    def account_kind(self, account: int) -> int:
+        """Return an account's AccountKind, or 0 if it does not exist. It never changes, so it is cached."""
+        if (kind := self._account_kinds.get(account)) is None:
+            if not 0 < account <= self._accounts_total:
+                return 0
+            if len(self._account_kinds) >= ACCOUNT_KINDS_CACHED_MAX:
+                self._account_kinds.clear()
+            kind = self._account_kinds[account] = self.columns.item(account, Column.KIND)
+        return kind
 
     @property
     def currencies(self) -> list[Currency]:
