@@ -143,9 +143,8 @@ class Causes:
             if operations.is_final(operation) and operation.callback_url and took_effect(self._store, command, opened):
                 # The ID includes the end time. After a restore, the operation may end again with another result, and
                 # the receiver must not discard that as a duplicate.
-                delivery = Delivery(
-                    customer_accounts=customers_in(self._store, operation), registration_id=operation.registration_id
-                )
+                delivery = Delivery(registration_id=operation.registration_id)
+                delivery.customer_accounts.extend(customers_in(self._store, operation))
                 delivery.account_number, delivery.key_id = operation.account_number, operation.key_id
                 event, operation_id = delivery.event, operation.operation_id
                 event.id = f"operation_{operation_id.hex()}_{operation.end_time_ns}"

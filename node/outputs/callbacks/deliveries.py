@@ -75,7 +75,8 @@ class DeliveryDraft(Transaction):
 
     def add(self, outbox: Outbox, delivery: pb.Delivery, attempt: pb.Attempt | None = None) -> None:
         """Number and store a delivery, and queue it unless it already has a state or its first attempt ends it."""
-        remove_payer_name(self._store, delivery)
+        if not delivery.event.HasField("operation"):
+            remove_payer_name(self._store, delivery)
         outbox.deliveries = delivery.number = outbox.deliveries + 1
         outbox.queue_time_ns = delivery.queue_time_ns = max(outbox.queue_time_ns, delivery.queue_time_ns or self.now_ns)
         if attempt is not None:

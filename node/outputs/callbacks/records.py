@@ -40,15 +40,15 @@ def _personal(fields: Fields, _: str, delivery: pb.Delivery) -> pb.Delivery:
     """Convert the bodies of the last attempt, which are empty once any customer whom they may name is erased."""
     if not delivery.HasField("last_attempt"):
         return delivery
-    attempt, (first, *others) = delivery.last_attempt, delivery.customer_accounts or [delivery.account_number]
+    attempt, (first, *others) = delivery.last_attempt, delivery.customer_accounts[:] or [delivery.account_number]
     if delivery.registration_id or not first:
         convert = partial(fields.of_registration, delivery.registration_id or delivery.event.operation.operation_id)
     else:
         convert = partial(fields.of_account, first)
-    is_kept = all(fields.of_account(account, "kept") for account in others)
-    attempt.body, attempt.answer = (
-        convert(body.decode("latin-1")).encode("latin-1") if is_kept else b"" for body in (attempt.body, attempt.answer)
-    )
+    if others and not all(fields.of_account(account, "kept") for account in others):
+        attempt.body = attempt.answer = b""
+    attempt.body = convert(attempt.body.decode("latin-1")).encode("latin-1")
+    attempt.answer = convert(attempt.answer.decode("latin-1")).encode("latin-1")
     return delivery
 
 

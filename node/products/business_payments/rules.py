@@ -59,7 +59,7 @@ def find_parties(
     transaction, currency = operation.transaction, pay.currency
     transaction.amount_minor, transaction.currency = pay.amount_minor, currency[:3]
     payer, payee = transaction.payer, transaction.payee
-    if pay.payer.number or not has_consent:
+    if not has_consent or pay.payer.number:
         named = _or_agent(pay.payer) if pay.purpose == pb.PURPOSE_DEPOSIT else pay.payer
         payer.CopyFrom(parties.find(view, key, named, currency))
     named = _or_agent(pay.payee) if pay.purpose == pb.PURPOSE_WITHDRAWAL else pay.payee

@@ -282,10 +282,11 @@ def ask(draft: Draft, requests: PayRequests, operation: Operation) -> None:
     if not draft.claim(list_claim(account)):
         sentence = "another request to this customer is being stored; nothing was applied, so try again"
         raise RefusedError(REASON_UNAVAILABLE, "payer", sentence, retry_after_s=1)
-    before = draft.read(OPEN, account)
-    askers = _others(draft, requests, before, operation) if before is not None else {}
+    listed = draft.read_or_empty(OPEN, account)
+    ids, businesses = listed.pay_request_ids, listed.businesses
+    askers = _others(draft, requests, listed, operation) if ids else {}
     askers[operation.operation_id] = operation.business
-    listed = pb.OpenPayRequests(pay_request_ids=[*askers], businesses=[*askers.values()])
+    ids[:], businesses[:] = [*askers], [*askers.values()]
     draft.append(OPEN, account, listed)
     operation.wait, operation.request_number = WAIT_CUSTOMER, draft.version(OPEN, account)
     operation.expire_time_ns = draft.now_ns + (operation.order.pay.expire_s or ANSWER_S_DEFAULT) * NS

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import hmac
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import lru_cache, partial
 from typing import TypeVar
 
@@ -93,7 +93,8 @@ class Operations:
                     changes.append(await self._store_slice(key, submission))
                     continue
                 answer = self._new(key, submission)
-                await self._prepare(key, answer.operation)
+                if (prepare := self._lifecycle.kind_of(answer.operation).prepare) is not None:
+                    await self._prepare(prepare, key, answer.operation)
                 changes.append(partial(self._submit, key, answer, submission, is_keyed))
             except RefusedError as error:
                 changes.append(partial(_refuse, error))
@@ -146,13 +147,12 @@ class Operations:
             new.order.pay.expire_s = submission.expire_s
         return answer
 
-    async def _prepare(self, key: Key, new: Operation) -> None:
+    async def _prepare(self, prepare: Callable[[Key, Operation], Awaitable[None]], key: Key, new: Operation) -> None:
         """Run the kind's `prepare` step.
 
         A refusal replaces the order, so that the usual rules decide if it is stored.
         """
-        prepare = self._lifecycle.kind_of(new).prepare
-        if prepare is not None and stored.read(self._store, new.operation_id) is None:
+        if stored.read(self._store, new.operation_id) is None:
             try:
                 await prepare(key, new)
             except RefusedError as error:

@@ -37,7 +37,8 @@ _FLAGS = int(Column.FLAGS)
 
 def content_hash_of(operation: Operation) -> int:
     if operation.request_number:  # the hash of any payment request, by which the feed links a refused payment to it
-        made, reference = operation.transaction, reference_beginning(operation.transaction.reference)
+        made = operation.transaction
+        reference = reference_beginning(made.reference)
         return request_payment_hash(operation.operation_id, made.payer.number, 0, made.currency, reference)
     return int.from_bytes(operation.operation_id[:8], "big")
 
@@ -50,7 +51,8 @@ def order_of(view: LedgerView, operation: Operation, payment_id: int) -> Order |
 
 def _order(view: LedgerView, operation: Operation, payment_id: int) -> Order | PaymentStatus:
     transaction = operation.transaction
-    terms, payer_account = terms_for_payee(transaction.kind, transaction.payee.kind), transaction.payer.account_number
+    payer, payee = transaction.payer, transaction.payee
+    terms, payer_account = terms_for_payee(transaction.kind, payee.kind), payer.account_number
     first_id, content_hash = int.from_bytes(operation.operation_id, "big"), content_hash_of(operation)
     if terms.reference_is_payment or terms.ends_abroad or terms.has_outside_party:
         make = _outgoing if terms.has_outside_party else _remittance if terms.ends_abroad else _reversal
@@ -60,7 +62,6 @@ def _order(view: LedgerView, operation: Operation, payment_id: int) -> Order | P
         if order.payer_account != payer_account:
             return PaymentStatus.PAYER_NOT_FOUND  # The phone number has since moved to another account.
         return replace(order, content_hash=content_hash, posting=replace(order.posting, first_id=first_id))
-    payee = transaction.payee
     return Order(
         payment_id=payment_id,
         terms=terms,
@@ -127,8 +128,7 @@ def _reversal(view: LedgerView, operation: Operation, payment_id: int) -> Order 
 def request_payment_hash(
     pay_request_id: bytes, payer_msisdn: str, amount_minor: int, currency: str, reference: str
 ) -> int:
-    number = f"{int.from_bytes(pay_request_id, 'big'):032x}"
-    return content_hash(PaymentKind.PAY_REQUEST, payer_msisdn, number, amount_minor, currency, reference)
+    return content_hash(PaymentKind.PAY_REQUEST, payer_msisdn, pay_request_id.hex(), amount_minor, currency, reference)
 
 
 def check_currency(view: LedgerView, currency: str) -> None:

@@ -11,9 +11,11 @@ from kibubu.payments.v1 import payments_pb2 as p
 
 from node.business_wiring import BusinessApi
 from node.ledger.columns import AccountKind
+from node.ledger.statuses import PaymentStatus
 from node.service import sources
 from node.service.operations import stored
 from node.service.operations.operation_limits import ANSWER_S_DEFAULT
+from node.service.payments import screening
 from node.service.payments.calls import response_of, unpacked
 from node.service.rpc.errors import QueueFullError
 from node.service.rpc.guard import Guard
@@ -103,6 +105,25 @@ async def test_ended_request_is_not_paid_while_its_operation_is_still_pending(sh
     (reply,) = await pipeline.answer_all([approval(operation, 900)])
     expected = {"paid": "request_already_paid", "expired": "request_expired"}.get(end, "request_was_declined")
     assert (unpacked(reply).status_name, shop.gained(shop.till)) == (expected, 5_000 * (end == "paid"))
+
+
+@pytest.mark.parametrize(("block", "status"), [("PAYER_FROZEN", "held_for_review"), ("PAYEE_FROZEN", "payee_frozen")])
+async def test_request_that_names_a_blocked_person_is_held_or_refused(shop, monkeypatch, block, status):
+    operation, shop.leader.pipeline.fast_path_from = await shop.run(pay(shop.customer, shop.paybill)), 1
+    monkeypatch.setattr(screening, "named_party_refusal", lambda *_: PaymentStatus[block])
+    (reply,) = await shop.leader.pipeline.answer_all([approval(operation, 900)])
+    assert (unpacked(reply).status_name, shop.gained(shop.paybill)) == (status, 0)
+    assert ending(await shop.later(operation)) != "completed"
+
+
+async def test_operation_shows_its_customer_after_the_cache_of_account_kinds_overflows(shop, monkeypatch):
+    monkeypatch.setattr("node.storage.books.ledger_store.ACCOUNT_KINDS_CACHED_MAX", 1)
+    assert shop.store.account_kind(shop.store.accounts_total + 1) == 0
+    (newcomer,) = shop.town.parties([AccountKind.CUSTOMER], shillings=100)
+    shown = (await shop.submit(pay(newcomer, shop.till))).operation
+    assert shown.transaction.payer.name
+    assert not (await shop.later(shown)).transaction.payer.name
+    assert len(shop.store._account_kinds) == 1
 
 
 async def test_request_is_either_paid_or_cancelled_whichever_comes_first(shop):
