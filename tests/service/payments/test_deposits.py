@@ -11,6 +11,7 @@ from kibubu.payments.v1 import payments_pb2
 
 from kibubu_client import pack_transfer
 from node.ledger.entry import encode_entry
+from node.ledger.history import BrokenHistoryError
 from node.ledger.records import TransferFlag, reference_of
 from node.ledger.statuses import PaymentKind, TransferCode
 from node.service.payments.stages.pricing import DEPOSITS_WALK_MAX
@@ -152,3 +153,12 @@ async def test_any_order_of_deposits_and_returns(counter, seed):
             await counter.deposit(minor := chance.choice(amounts))
             staying[counter.last] = minor
         assert counter.kept_minor <= tariff.commission_minor(PaymentKind.CASH_IN, max(staying.values(), default=0))
+
+
+def test_scan_for_deposits_detects_a_link_to_another_accounts_transfer(node: OneNode) -> None:
+    people, store = node.people(), node.store
+    with (
+        patch.object(store, "newest_move", return_value=store.newest_move(people["otieno"])),
+        pytest.raises(BrokenHistoryError, match="another account's transfer"),
+    ):
+        store.principals_from(people["achieng"], people["wanjiku"], 0, 10)
