@@ -74,6 +74,26 @@ def next_document(
     return Document(kind, key, version + 1, body, author, position, timestamp_ns)
 
 
+def next_documents(
+    history: History, unstored: dict[tuple[str, str], Document], put: raft_pb2.PutDocuments, position: int,
+    timestamp_ns: int,
+) -> list[Document] | tuple[C, int]:  # fmt: skip
+    """Do `next_document` for a write of many documents, none of which its group may have written already."""
+    keys, bodies, versions = put.keys[:], put.bodies[:], put.replaces_versions[:]
+    if not (kind := _checked_kind(put.kind)):
+        return C.DOCUMENT_KIND_MALFORMED, 0
+    if not 0 < len(set(keys)) == len(keys) == len(bodies) == len(versions) or not all(map(KEY_FORM.fullmatch, keys)):
+        return C.DOCUMENT_KEY_MALFORMED, 0
+    if max(map(len, bodies)) > BODY_BYTES_MAX:
+        return C.DOCUMENT_TOO_LARGE, 0
+    if not (author := _checked_author(put.author)):
+        return C.DOCUMENT_AUTHOR_MALFORMED, 0
+    if history.current_versions(kind, keys) != versions or (unstored and any((kind, key) in unstored for key in keys)):
+        return C.DOCUMENT_VERSION_DIFFERS, 0
+    writes = zip(keys, versions, bodies, strict=True)
+    return [Document(kind, key, version + 1, body, author, position, timestamp_ns) for key, version, body in writes]
+
+
 # Kinds and authors repeat. These caches save the check, and let the documents in memory share one string.
 @lru_cache(maxsize=256)
 def _checked_kind(kind: str) -> str:

@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from node.ledger import layout
 from node.ledger.commands import Accounts, apply_command, content_of, is_request_id
-from node.ledger.documents import READ_BY_LEDGER, next_document, put_document
+from node.ledger.documents import READ_BY_LEDGER, next_document, next_documents, put_document
 from node.ledger.entry import Entry, MalformedEntryError
 from node.ledger.history import CommandOutcome, Document, Facts, History, Int64s, StoredCommand
 from node.ledger.ruleset import ATOMIC_GROUPS
@@ -30,7 +30,7 @@ from node.ledger.statuses import CommandStatus, Status
 
 _STATUS_MASK = 0xFFFF
 _OK, _FAILED = CommandStatus.OK, (CommandStatus.GROUP_FAILED, 0)
-Result = tuple[CommandStatus, int]  # of a write, with the document's version afterwards
+Result = tuple[CommandStatus, int]  # of a write, with its last document's version afterwards
 
 _CHECKED_TOGETHER_MIN = 4  # with fewer commands, it is cheaper to look up each request ID
 
@@ -75,19 +75,25 @@ def _check_group_writes(
     """
     newest, documents, results = dict[tuple[str, str], Document](), list[Document](), list[Result]()
     for command in commands:
-        found = next_document(history, newest, command.put_document, position, timestamp_ns)
-        if not isinstance(found, Document):
-            refusal = found
-        elif (name := (found.kind, found.key)) in claimed:
-            refusal = CommandStatus.DOCUMENT_VERSION_DIFFERS, found.version - 1
-        elif found.kind in READ_BY_LEDGER:  # These change the rules by which the group's own transfers are decided.
-            refusal = CommandStatus.DOCUMENT_BREAKS_ITS_RULES, found.version - 1
+        if command.HasField("put_documents"):
+            found = next_documents(history, newest, command.put_documents, position, timestamp_ns)
         else:
-            newest[name] = found
-            documents.append(found)
-            results.append((_OK, found.version))
-            continue
-        return [], [refusal if at == len(documents) else _FAILED for at in range(len(commands))]
+            single = next_document(history, newest, command.put_document, position, timestamp_ns)
+            found = [single] if isinstance(single, Document) else single
+        if isinstance(found, tuple):
+            refusal = found
+        else:
+            for one in found:
+                newest[one.kind, one.key] = one
+            if claimed and not claimed.isdisjoint([(one.kind, one.key) for one in found]):
+                refusal = CommandStatus.DOCUMENT_VERSION_DIFFERS, one.version - 1
+            elif one.kind in READ_BY_LEDGER:  # These change the rules by which the group's own transfers are decided.
+                refusal = CommandStatus.DOCUMENT_BREAKS_ITS_RULES, one.version - 1
+            else:
+                documents += found
+                results.append((_OK, one.version))
+                continue
+        return [], [refusal if at == len(results) else _FAILED for at in range(len(commands))]
     claimed.update(newest)
     return documents, results
 
@@ -180,6 +186,10 @@ class EntryCommands:
             command = self._commands[at]
             if (action := command.WhichOneof("action")) == "put_document":
                 result = put_document(accounts, history, facts, command.put_document, self._position, timestamp_ns)
+            elif action == "put_documents":
+                alone = Group(slice(at, at + 1), slice(0, 0))
+                self._store(alone, *self._check(alone, set()))
+                continue
             else:
                 result = apply_command(accounts, history, facts, command, action, timestamp_ns)
             self._remember(at, (result,))

@@ -132,6 +132,10 @@ class History(Protocol):
         """Return the current version of a document, or 0."""
         ...
 
+    def current_versions(self, kind: str, keys: list[str]) -> list[int]:
+        """Do `document_version` for many documents."""
+        ...
+
 
 class Facts(Protocol):
     """The store to which commands write everything that is not a column of an account's row."""

@@ -28,7 +28,7 @@ node/service/operations/stored.py). A wallet can have sub-accounts for savings a
 encrypted and erased (see encrypted_text.py).
 """
 ATOMIC_GROUPS = 5
-"""Rules version 5: an entry can have atomic groups (entry_commands.py).
+"""Rules version 5: an entry can have atomic groups (entry_commands.py), and one command can write many documents.
 
 An account for savings or debt cannot have a KYC tier, and a sub-account cannot lose its owner. An overdraft draw has
 its due time in its first leg, and needs no record. A wallet's freeze covers its savings (rules.py). A court

@@ -68,6 +68,9 @@ class PlainHistory:
     def set_profile(self, account_number: int, profile: Profile) -> None:
         self.profiles[account_number] = profile
 
+    def current_versions(self, kind: str, keys: list[str]) -> list[int]:
+        return [self.document_version(kind, key) for key in keys]
+
     def document_version(self, kind: str, key: str) -> int:
         return found.version if (found := self.document(kind, key)) else 0
 

@@ -45,6 +45,7 @@ ACTIONS = {
     "encrypt_name": raft_pb2.EncryptName(account_number=7, name="x"),
     "erase_account": raft_pb2.EraseAccount(account_number=7, key_id=b"k"),
     "destroy_key": raft_pb2.DestroyKey(key_id=b"k"),
+    "put_documents": raft_pb2.PutDocuments(kind="n", keys=["k"], bodies=[b"x"], author="a", replaces_versions=[0]),
 }
 WRITTEN = {  # in hexadecimal, behind the request id
     "create_account": (
@@ -69,6 +70,7 @@ WRITTEN = {  # in hexadecimal, behind the request id
     "encrypt_name": "fa01050807120178",
     "erase_account": "820205080712016b",
     "destroy_key": "8a02030a016b",
+    "put_documents": "92020f0a016e12016b1a01782201612a0100",
 }
 REQUEST_ID = b"r" * 16
 

@@ -62,7 +62,7 @@ def versioned_json(
     parse = msgspec.json.Decoder(record_type).decode
 
     def encode(record: J) -> bytes:
-        return msgspec.json.format(compact(record), indent=1) + b"\n" if indented else compact(record)
+        return msgspec.json.format(compact(record), indent=1) + b"\n"
 
     def decode(body: bytes) -> J:
         record = parse(body)
@@ -70,7 +70,7 @@ def versioned_json(
             raise _newer_format(record_type, record.format)
         return record
 
-    return Codec(encode, decode, record_type, format_version)
+    return Codec(encode if indented else compact, decode, record_type, format_version)
 
 
 def versioned_proto(message_type: type[M], format_version: int = 1) -> Codec[M]:

@@ -171,6 +171,21 @@ class RecordType(Generic[K, V]):
         author = self.author if author is None else author
         return put_command(self.name, self.key(key), self.encode(value), author, replaces_version)
 
+    def put_all(self, writes: Iterable[tuple[K, V, int]], author: str) -> raft_pb2.Command:
+        """Return one command without a request ID for many writes, each a key, a value and the version to replace.
+
+        All apply or none does, at a fraction of the cost of single commands. This needs the rules version
+        ATOMIC_GROUPS. Such writes are not encrypted, and cause no notification in the change feed.
+        """
+        if self.name in CONVERTERS:
+            raise ValueError(f"records of the type {self.name} contain personal data, and must be written singly")
+        keys, values, versions = zip(*writes, strict=True)
+        put = raft_pb2.PutDocuments(
+            kind=self.name, keys=map(self.key, keys), bodies=map(self.encode, values), author=author,
+            replaces_versions=versions,
+        )  # fmt: skip
+        return raft_pb2.Command(put_documents=put)
+
     def written_again(self, current: Document) -> raft_pb2.Command:
         """Return a command without a request ID that repeats a record's current version, unless it has changed."""
         return put_command(self.name, current.key, current.body, current.author, current.version)

@@ -45,6 +45,7 @@ class Transaction:
         self.now_ns = now_ns
         self.size_bytes = 0
         self.transfers = b""  # packed, with new IDs; they need a write beside them, and `rollback` keeps them
+        self.bulk: raft_pb2.Command | None = None  # from `RecordType.put_all`; reads and `rollback` ignore it
         self._store, self._author = store, author
         self._newest: dict[_Name, _Version | None] = {}
         # Name, replaced version, new version and body. An overwrite has a unique version of 0 or less.
@@ -103,11 +104,14 @@ class Transaction:
             command = put_command(kind, key, body, self._author, version - 1 if version > 0 else None)
             command.request_id = next(ids)
             commands.append(command)
+        if self.bulk is not None:
+            self.bulk.request_id = next(ids)
+            commands.append(self.bulk)
         return commands
 
     async def commit(self, admission: Admission) -> bool:
         """Log the transaction, and return whether the ledger accepted it. Raises a ServiceError."""
-        if not self._writes and not self.transfers:
+        if not self._writes and not self.transfers and self.bulk is None:
             return True
         (is_accepted,), _ = await submit_each(admission, [self], wait_s=OUTCOME_WAIT_S)
         return is_accepted

@@ -15,7 +15,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from itertools import chain
+from itertools import chain, product
 
 import numpy as np
 from kibubu.raft.v1 import raft_pb2
@@ -93,7 +93,13 @@ class _Item(Submission):
 
     @property
     def records(self) -> list[tuple[str, str]]:
-        return [((put := command.put_document).kind, put.key) for command in self.commands]
+        names = []
+        for command in self.commands:
+            if kind := (put := command.put_document).kind:
+                names.append((kind, put.key))
+            else:
+                names.extend(product([command.put_documents.kind], command.put_documents.keys))
+        return names
 
     @property
     def chain_is_open(self) -> bool:

@@ -77,8 +77,10 @@ def writes_in(stored_batch: bytes) -> Writes:
     """Return the writes of a stored batch, including refused ones."""
     writes: Writes = {}
     for command in raft_pb2.Commands.FromString(bytes(stored_batch[slice(*commands_span(stored_batch))])).commands:
-        put = command.put_document
+        put, many = command.put_document, command.put_documents
         writes.setdefault((put.kind, put.key), []).append(put.body)
+        for key, body in zip(many.keys, many.bodies, strict=False):
+            writes.setdefault((many.kind, key), []).append(body)
     return writes
 
 
@@ -125,6 +127,17 @@ def newest(gaps: Gaps, database: Any, kind: str, key: str) -> Document | None:
     """Return a document's current version, or None. This must be fast, because it precedes every document write."""
     found = gaps.first_with(database, f"{kind}/{key.rpartition('/')[0]}", _of_key(kind, key))
     return _document(kind, key, *found) if found is not None else None
+
+
+def newest_versions(txn: Any, database: Any, kind: str, keys: Iterable[str]) -> dict[str, int]:
+    """Return the current version of each of these documents that exists."""
+    numbers = {}
+    with txn.cursor(database) as cursor:
+        for key in keys:
+            if cursor.set_range(prefix := _of_key(kind, key)) and (found := cursor.key()).startswith(prefix):
+                verified_value("documents", found, cursor.value())
+                numbers[key] = _VERSION_MAX - int.from_bytes(found[-_VERSION_BYTES:])
+    return numbers
 
 
 def newest_bodies(txn: Any, database: Any, kind: str, keys: Iterable[str]) -> Iterator[bytes | Document | None]:

@@ -408,6 +408,10 @@ class LedgerDb:
         found = documents.newest(self._gaps, self._db["documents"], kind, key)
         return found and self._with_body(found)
 
+    def current_versions(self, kind: str, keys: Sequence[str]) -> dict[str, int]:
+        with self._env.begin() as txn:
+            return documents.newest_versions(txn, self._db["documents"], kind, keys)
+
     def document_bodies(self, kind: str, keys: Sequence[str]) -> list[bytes | None]:
         with self._env.begin() as txn:
             found = list(documents.newest_bodies(txn, self._db["documents"], kind, keys))

@@ -37,7 +37,7 @@ from node.payments.receipts import POSITIONS, ParsedReceipt, Receipts
 from node.storage.batch_codec import OpenBatch, chain_hash_of, decode_batch, first_seen_in, open_batch
 from node.storage.books.ledger_db import LedgerDb
 from node.storage.books.long_readers import GrowthGuard
-from node.storage.books.memtable import Memtable, id_key, id_words
+from node.storage.books.memtable import Memtable, id_key
 from node.storage.books.payments_made import (
     PRINCIPALS,
     Batches,
@@ -239,6 +239,13 @@ class LedgerReader:
             versions = flushing.documents.get((kind, key))
         return versions[-1].version if versions else self._db.document_version(kind, key)
 
+    def current_versions(self, kind: str, keys: list[str]) -> list[int]:
+        """Do `document_version` for many documents in one read transaction."""
+        recent = [memtable.documents for memtable in reversed(self._memtables())]
+        found = {key: versions[-1].version for one in recent for key in keys if (versions := one.get((kind, key)))}
+        found.update(self._db.current_versions(kind, [key for key in keys if key not in found]))
+        return [found.get(key, 0) for key in keys]
+
     def document_bodies(self, kind: str, keys: Sequence[str]) -> list[bytes | None]:
         """Return the current body of each of these documents, or None."""
         if kind in CONVERTERS:
@@ -290,10 +297,6 @@ class LedgerReader:
             if self._active.ids.find_ids(words, out):
                 self.find_ids(words, out)
         return out
-
-    def are_used(self, numbers: Sequence[int]) -> list[bool]:
-        """Return whether each transfer ID is taken, which costs little more than one `lookup_transfer`."""
-        return [*map(bool, self.references(id_words(map(id_key, numbers))).tolist())] if numbers else []
 
     def lookup_transfer(self, number: int) -> StoredTransfer | None:
         low, high = split_id(number)

@@ -121,7 +121,7 @@ class _StoredHistory:
     def __init__(self, store: LedgerReader) -> None:
         self.find_ids, self.first_seen, self.pending_end = store.find_ids, store.first_seen, store.pending_end
         self.remembered, self.may_remember_any = store.remembered, store.may_remember_any
-        self.account_by_handle = store.account_by_handle
+        self.account_by_handle, self.current_versions = store.account_by_handle, store.current_versions
         self.profile, self.document_version = store.stored_profile, store.document_version
 
 

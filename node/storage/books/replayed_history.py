@@ -236,6 +236,9 @@ class ReplayedHistory:
         stored = self._snapshot.get("profiles", number_key(account_number))
         return profile_in(stored) if stored is not None else None
 
+    def current_versions(self, kind: str, keys: list[str]) -> list[int]:
+        return [self.document_version(kind, key) for key in keys]
+
     def document_version(self, kind: str, key: str) -> int:
         versions = self.memtable.documents.get((kind, key))
         found = versions[-1] if versions else self._snapshot.document_before(kind, key, self._first_position)

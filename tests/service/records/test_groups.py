@@ -10,9 +10,11 @@ from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client import pack_transfer
 from node.ledger import ruleset
+from node.ledger.documents import BODY_BYTES_MAX
 from node.ledger.entry import MalformedEntryError, encode_entry
 from node.ledger.statuses import CommandStatus as C
 from node.ledger.statuses import Status
+from node.service.payments.screening import NAMED
 from node.service.records.transaction import Transaction, submit_each
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import START_NS, OneNode, raw
@@ -154,3 +156,58 @@ async def test_competing_transactions_apply_whole_and_replay_alike(tmp_path, see
     with closing(books.node.store):
         assert books.state() == (notes, paid_minor)
         assert books.node.store.verify().problems == []
+
+
+async def test_bulk_write_applies_wholly_or_not_at_all_in_memory_and_on_disk(node, admission):
+    books = Books(node)
+
+    async def write(versions, singles="", *amounts_minor):
+        transaction = books.transaction(singles, *amounts_minor)
+        transaction.bulk = NOTE.put_all(zip("abc", [b"y"] * 3, versions, strict=True), "test")
+        return await transaction.commit(admission)
+
+    assert await books.transaction("ab").commit(admission)
+    node.store.checkpoint(wait=True)
+    assert await books.transaction("b").commit(admission)
+    for outdated in ((0, 2, 0), (1, 1, 0), (1, 2, 1)):
+        assert not await write(outdated)
+        assert not await write(outdated, "d", 5)
+    assert not await write((1, 2, 0), "c")
+    assert not await write((1, 2, 0), "", FUNDS_MINOR + 1)
+    assert books.state() == ({"a": b"x", "b": b"x"}, 0)
+    assert await write((1, 2, 0), "d", 5)
+    assert await write((2, 3, 1))
+    assert books.state() == (dict.fromkeys("abc", b"y") | {"d": b"x"}, 5)
+
+
+async def test_bulk_write_with_transfers_is_neither_overtaken_nor_doubled(node, admission):
+    books = Books(node)
+    first, second, third = (books.transaction("", 5) for _ in range(3))
+    for transaction, keys in ((first, "ab"), (second, "cd"), (third, "de")):
+        transaction.bulk = NOTE.put_all([(key, b"y", 0) for key in keys], "test")
+    assert await asyncio.gather(first.commit(admission), books.transaction("b").commit(admission)) == [True, False]
+    assert (await submit_each(admission, [second, third]))[0] == [True, False]
+
+
+@pytest.mark.parametrize(
+    ("change", "status"),
+    [
+        ({"kind": "?"}, C.DOCUMENT_KIND_MALFORMED),
+        ({"kind": "tiers"}, C.DOCUMENT_BREAKS_ITS_RULES),
+        ({"keys": ["a", "a"]}, C.DOCUMENT_KEY_MALFORMED),
+        ({"keys": ["a", "?"]}, C.DOCUMENT_KEY_MALFORMED),
+        ({"bodies": [b""]}, C.DOCUMENT_KEY_MALFORMED),
+        ({"bodies": [b"", bytes(BODY_BYTES_MAX + 1)]}, C.DOCUMENT_TOO_LARGE),
+        ({"author": ""}, C.DOCUMENT_AUTHOR_MALFORMED),
+    ],
+)
+async def test_malformed_bulk_write_is_refused(node, admission, change, status):
+    books = Books(node)
+    put = {"kind": NOTE.name, "keys": ["a", "b"], "bodies": [b"", b""], "author": "t", "replaces_versions": [0, 0]}
+    applied = await admission.submit(commands=[raft_pb2.Command(request_id=raw(10**9), put_documents=put | change)])
+    assert (applied.commands[0].status, books.state()) == (status, ({}, 0))
+
+
+def test_personal_data_cannot_be_written_in_bulk():
+    with pytest.raises(ValueError, match="personal data"):
+        NAMED.put_all([], "test")

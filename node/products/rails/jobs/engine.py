@@ -2,13 +2,15 @@
 
 A new leader finds the pending payments from the ledger's open reservations and the follow-up records. No lock orders
 the writes, because each one replaces the version that it read (records/outgoing.py).
+
+Claims and reports are first written for a whole batch, from the states in the schedule (`_advance`). If the ledger
+refuses the batch, each payment is read again and gets its own transaction (`_write`).
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import cache
@@ -182,17 +184,39 @@ class OutgoingEngine:
         for payment in payments:
             self.schedule.update(outgoing.standing_of(self._store, payment), now_ns)
 
+    def _read(self, transaction: Transaction, payment: Outgoing) -> Standing:
+        return outgoing.standing_of(self._store, payment, transaction)
+
     def _standing(self, payment: Outgoing) -> Standing:
         """Return a pending payment's state as it was last read, and read that of any other payment."""
         entry = self.schedule.entries.get(payment.payment_id)
         return entry.standing if entry is not None else outgoing.standing_of(self._store, payment)
 
-    def _read(self, transaction: Transaction, payment: Outgoing) -> Standing:
-        """Read a payment in order to change it.
+    async def _advance(self, steps: Sequence[tuple[Standing, Standing]]) -> bool:
+        """Log each payment's step to its next state in one atomic group, and return whether the ledger accepted it."""
+        if not steps or self._store.rules < ATOMIC_GROUPS:
+            return False
+        transaction, term = Transaction(self._store, self._view.time_ns(), _CONNECTOR), self._term
+        writes = [(before.payment.key, after.progress, before.version) for before, after in steps]
+        transaction.bulk = PROGRESS.put_all(writes, _CONNECTOR)
+        ended = [after for _, after in steps if not after.is_reserved]
+        transaction.transfers = booking.pack_each_end(self._view, ended) if ended else b""
+        for one in ended:
+            booking.keep_results(transaction, one.payment, one.progress)
 
-        Entries are applied in another thread, so the state must come from the version that the write will replace.
-        """
-        return outgoing.standing_with(self._store, payment, transaction.read(PROGRESS, payment.key))
+        async def submit() -> bool:
+            is_accepted = False
+            try:
+                (is_accepted,), _ = await submit_each(self._admission, [transaction], term=term)
+            finally:
+                schedule, now_ns = self.schedule, self._view.time_ns()
+                for before, after in steps:  # If the entry has changed meanwhile, it may show a later write.
+                    entry = schedule.entries.get(before.payment.payment_id)
+                    is_known = is_accepted and entry is not None and entry.standing is before
+                    schedule.update(after if is_known else outgoing.standing_of(self._store, before.payment), now_ns)
+            return is_accepted
+
+        return await _shielded(submit())
 
     async def _write(
         self, author: str, payments: Sequence[Outgoing], change: Callable[[Transaction, Outgoing], None]
@@ -228,12 +252,32 @@ class OutgoingEngine:
         precedes that intent in the log. A payment that is stopped in this way fails, and is refunded.
         """
         await self.catch_up()
-        restore = self._store.generation.position
         senders = () if self._job.is_paused() else capacities
-        if restore:
+        if self._store.generation.position:
             senders = [one for one in senders if not self._awaits_statement(one.partner)]
         unsent = [one for each in senders for one in self.schedule.take_sends(each.partner, each.sends_max)]
-        intended, stopped = list[Standing](), self._stopped_among(unsent)
+        sends = await self._intend(unsent)
+
+        def withdraw(transaction: Transaction, payment: Outgoing) -> None:
+            if not (progress := transaction.read_or_empty(PROGRESS, payment.key)).is_final:
+                transaction.put(PROGRESS, payment.key, _stopped(progress))
+
+        # A freeze that was on its way into the log has been applied by now.
+        while late := self._stopped_among([one.payment for one in sends]):
+            sends = [one for one in sends if one.payment.payment_id not in late]
+            with suppress(ServiceError):  # They then stay reserved, like any payment whose claim was lost.
+                await self._write(_NODE, [*late.values()], withdraw)
+        now_ns = self._view.time_ns()
+        queries = [one for c in capacities for one in self.schedule.lease_queries(c.partner, c.queries_max, now_ns)]
+        return sends, queries
+
+    async def _intend(self, unsent: Sequence[Standing]) -> list[Standing]:
+        """Write the intents to send, and return the payments for which the ledger accepted one."""
+        store, now_ns, payments = self._store, self._view.time_ns(), [one.payment for one in unsent]
+        intended, stopped, restore = list[Standing](), self._stopped_among(payments), store.generation.position
+
+        def sending(one: Standing) -> Standing:
+            return outgoing.advanced(one, replace(one.progress, state=OutgoingState.SENDING, send_time_ns=now_ns))
 
         def intend(transaction: Transaction, payment: Outgoing) -> None:
             if not (standing := self._read(transaction, payment)).may_be_sent:
@@ -243,24 +287,15 @@ class OutgoingEngine:
             if payment.payment_id in stopped:
                 transaction.put(PROGRESS, payment.key, _stopped(standing.progress))
             else:
-                sending = replace(standing.progress, state=OutgoingState.SENDING, send_time_ns=transaction.now_ns)
-                transaction.put(PROGRESS, payment.key, sending)
-                intended.append(replace(standing, progress=sending))
+                intended.append(sending(standing))
+                transaction.put(PROGRESS, payment.key, intended[-1].progress)
 
-        def withdraw(transaction: Transaction, payment: Outgoing) -> None:
-            if not (progress := transaction.read_or_empty(PROGRESS, payment.key)).is_final:
-                transaction.put(PROGRESS, payment.key, _stopped(progress))
-
-        written, _ = await self._write(_CONNECTOR, unsent, intend)
-        written &= {one.payment.payment_id for one in intended}
-        # A freeze that was on its way into the log has been applied by now.
-        while late := self._stopped_among([one for one in unsent if one.payment_id in written]):
-            written -= late.keys()
-            with suppress(ServiceError):  # They then stay reserved, like any payment whose claim was lost.
-                await self._write(_NODE, [*late.values()], withdraw)
-        now_ns = self._view.time_ns()
-        queries = [one for c in capacities for one in self.schedule.lease_queries(c.partner, c.queries_max, now_ns)]
-        return [one for one in intended if one.payment.payment_id in written], queries
+        has_repeat = restore and any(settling.is_repeat(store, one) for one in payments)
+        is_usual = not (stopped or has_repeat or any(map(store.pending_end, [one.reference for one in payments])))
+        if is_usual and await self._advance(steps := [(one, sending(one)) for one in unsent]):
+            return [after for _, after in steps]
+        written, _ = await self._write(_CONNECTOR, payments, intend)
+        return [one for one in intended if one.payment.payment_id in written]
 
     def _awaits_statement(self, partner: str) -> bool:
         """Return whether a restore may have removed payments that this partner received."""
@@ -277,10 +312,13 @@ class OutgoingEngine:
         """Return the payments that a freeze or a block stops, by ID."""
         accounts = [*{number for one in payments for number in (one.payer_account, one.partner_account)}]
         frozen = set(compress(accounts, self._store.columns[accounts, _FLAGS] & _FROZEN)) if accounts else set()
+        has_blocks = bool(self._blocked.marks)
         return {
             one.payment_id: one
             for one in payments
-            if one.payer_account in frozen or one.partner_account in frozen or self._is_blocked(one)
+            if one.payer_account in frozen
+            or one.partner_account in frozen
+            or ((has_blocks or one.destination is not None) and self._is_blocked(one))
         }
 
     def _is_blocked(self, payment: Outgoing) -> bool:
@@ -294,47 +332,59 @@ class OutgoingEngine:
     async def report(self, reports: Sequence[pb.Report]) -> list[Standing | None]:
         """Record the reports and book their results. None stands for an ignored report. Raises a ServiceError."""
         await self.catch_up()
-        found = [self._reported_payment(report) for report in reports]
-        if None in found:  # A replaced leader does not know what its successor has sent.
+        found = [*map(self._reported_payment, reports)]
+        if not all(found):  # A replaced leader does not know what its successor has sent.
             await self._barrier()
-            found = [self._reported_payment(report) for report in reports]
-        payments = {one.payment_id: one for one in found if one is not None}
-        of_payment = defaultdict[int, list[pb.Report]](list)
+            found = [*map(self._reported_payment, reports)]
+        reported, answered = dict[int, tuple[Outgoing, list[pb.Report]]](), set[int]()
         for payment, report in zip(found, reports, strict=True):
             if payment is not None:
-                of_payment[payment.payment_id].append(report)
+                reported.setdefault(payment.payment_id, (payment, []))[1].append(report)
+                if report.outcome not in _OPEN_OUTCOMES:
+                    answered.add(payment.payment_id)
         # Callers need the state after booking. An entry that has left the schedule still has it, which saves a read.
-        entries = {number: self.schedule.entries[number] for number in payments if number in self.schedule.entries}
-        with_booking = self._store.rules >= ATOMIC_GROUPS
-        answered = {number for number, own in of_payment.items() for one in own if one.outcome not in _OPEN_OUTCOMES}
-        untried = booking.untried(self._store, [payments[number] for number in answered])
-
-        def record(transaction: Transaction, payment: Outgoing) -> None:
-            for report in of_payment[payment.payment_id]:
-                if (final := self._record(transaction, payment, report)) is not None and with_booking:
-                    is_untried = payment.payment_id in untried
-                    transaction.transfers = booking.pack_end(self._view, payment, final, is_untried=is_untried)
-                    booking.keep_tokens(transaction, payment, final.tokens, final.units)
-                    outgoing.keep_reference(transaction, payment, final)
-
-        # A follow-up is written only after the final state, so several reports on one payment need another pass.
-        has_repeats = len(payments) < len(found) - found.count(None)
-        for _ in range(CONFLICTS_MAX):
-            written, is_complete = await self._write(_CONNECTOR, [*payments.values()], record)
-            if is_complete and not (written and has_repeats):
-                break
-            # A refused transfer, such as the discount, must not keep the partner's answer out of the log.
-            with_booking = False
-        else:
-            raise UnknownOutcomeError("other writes changed these payments at the same time; report them again")
-        now_ns = self._view.time_ns()
-        for number in payments:
-            self.schedule.end_lease(number, now_ns, is_answered=number in answered)
-        left = {number: self.schedule.entries[number] for number in payments if number in self.schedule.entries}
+        entries = self.schedule.entries_of(reported)
+        done = await self._record_together([(entry.standing, reported[number][1]) for number, entry in entries.items()])
+        await self._record_singly({number: one for number, one in reported.items() if number not in done})
+        left, now_ns = self.schedule.entries_of(reported), self._view.time_ns()
+        for number, entry in left.items():
+            self.schedule.end_lease(entry, now_ns, is_answered=number in answered)
         self._refresh(one.standing.payment for one in left.values() if not one.standing.is_pending)
         await self._book()
         standings = {number: entry.standing for number, entry in (entries | left).items()}
         return [None if one is None else standings.get(one.payment_id) or self._standing(one) for one in found]
+
+    async def _record_together(self, reported: Iterable[tuple[Standing, list[pb.Report]]]) -> set[int]:
+        """Record the reports that are a sent payment's next step, and return the IDs of those payments."""
+        steps, done, restore = [], set[int](), self._store.generation.position
+        for before, own in reported:
+            payment, is_open = before.payment, before.may_have_left and before.is_reserved and not before.needs_booking
+            if not is_open or len(own) > 1 or (restore and payment.kind == PaymentKind.SEND_TO_WALLET):
+                continue
+            if (progress := outgoing.after_report(payment, before.progress, own[0])) != before.progress:
+                steps.append((before, outgoing.advanced(before, progress)))
+            elif 0 < before.version == PROGRESS.version(self._store, payment.key):
+                done.add(payment.payment_id)
+        return done | {one.payment.payment_id for one, _ in steps} if await self._advance(steps) else done
+
+    async def _record_singly(self, reported: dict[int, tuple[Outgoing, list[pb.Report]]]) -> None:
+        with_booking = self._store.rules >= ATOMIC_GROUPS
+
+        def record(transaction: Transaction, payment: Outgoing) -> None:
+            for report in reported[payment.payment_id][1]:
+                if (final := self._record(transaction, payment, report)) is not None and with_booking:
+                    transaction.transfers = booking.pack_end(self._view, payment, final)
+                    booking.keep_results(transaction, payment, final)
+
+        # A follow-up is written only after the final state, so several reports on one payment need another pass.
+        has_repeats = any(len(own) > 1 for _, own in reported.values())
+        for _ in range(CONFLICTS_MAX):
+            written, is_complete = await self._write(_CONNECTOR, [one for one, _ in reported.values()], record)
+            if is_complete and not (written and has_repeats):
+                return
+            # A refused transfer, such as the discount, must not keep the partner's answer out of the log.
+            with_booking = False
+        raise UnknownOutcomeError("other writes changed these payments at the same time; report them again")
 
     def _reported_payment(self, report: pb.Report) -> Outgoing | None:
         """Return the payment to which a report applies. A partial return must not refund the whole amount."""
@@ -376,13 +426,16 @@ class OutgoingEngine:
         """Make the payments due for a query, and return how many were found."""
         await self._barrier()
         await self.catch_up()
-        count, doubted = 0, []
+        count, doubted, now_ns = 0, [], self._view.time_ns()
         for one in requests:
             reference = outgoing.provider_reference_of(one.provider_reference)
             payment = self.schedule.with_reference(one.partner, reference)
             payment = payment or outgoing.find_refunded(self._view, one.partner, reference)
             if (payment := payment or self._sent_payment(one.partner, one.payment_id)) is not None:
-                self.schedule.request_query(standing := self._standing(payment), self._view.time_ns())
+                standing = self._standing(payment)
+                # After a delivery, the same callback would find no payment.
+                is_optional = not (one.denies_delivery or one.payment_id or standing.progress.is_final)
+                self.schedule.request_query(standing, now_ns, is_optional=is_optional)
                 count += 1
                 if outgoing.is_doubted(standing.progress, denies_delivery=one.denies_delivery):
                     doubted.append(payment)
@@ -495,10 +548,6 @@ class OutgoingEngine:
             entry.book_time_ns = now_ns + BOOKING_PAUSE_NS
         refused = {payment for payment, legs in packed.items() if legs is None}
 
-        def keep(transaction: Transaction, payment: Outgoing) -> None:
-            booking.keep_tokens(transaction, payment, finals[payment].tokens, finals[payment].units)
-            outgoing.keep_reference(transaction, payment, finals[payment])
-
         def close(transaction: Transaction, payment: Outgoing) -> None:
             if payment in refunds and payment not in refused:
                 follow_up = transaction.read_or_empty(FOLLOW_UP, payment.key)
@@ -509,7 +558,7 @@ class OutgoingEngine:
 
         try:
             # Tokens and references come first, because a new leader finds only unbooked payments.
-            await self._write(_NODE, [*finals], keep)
+            await self._write(_NODE, [*finals], lambda draft, one: booking.keep_results(draft, one, finals[one]))
             if transfers:
                 await self._admission.submit(transfers=transfers)
             await self._write(_NODE, [one.payment for one in standings], close)

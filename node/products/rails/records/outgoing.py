@@ -59,7 +59,8 @@ class OutgoingState(StrEnum):
     FAILED = "failed"
 
 
-_FINAL = (OutgoingState.SETTLED, OutgoingState.FAILED)
+_FINAL = _SETTLED, _FAILED = OutgoingState.SETTLED, OutgoingState.FAILED
+_ACCEPTED, _NEEDS_REVIEW = OutgoingState.ACCEPTED, OutgoingState.NEEDS_REVIEW
 PUBLIC_STATES = {state: pb.State.Value(f"STATE_{state.name}") for state in OutgoingState}
 
 
@@ -202,10 +203,11 @@ def is_outgoing(stored: StoredPayment) -> bool:
 
 
 class Standing(Struct, frozen=True, gc=False):
-    """The applied state of an outgoing payment at one moment. `standing_with` derives its flags."""
+    """The applied state of an outgoing payment at one moment. `standing_of` derives its flags."""
 
     payment: Outgoing
     progress: Progress
+    version: int  # of the progress record
     follow_up: FollowUp
     is_reserved: bool  # the ledger still holds the reservation
     may_have_left: bool  # the partner may have received the request
@@ -224,11 +226,13 @@ class Standing(Struct, frozen=True, gc=False):
         return pb.STATE_REVERSED if self.follow_up.is_reversed else PUBLIC_STATES[self.progress.state]
 
 
-def standing_of(store: LedgerStore, payment: Outgoing) -> Standing:
-    return standing_with(store, payment, PROGRESS.read(store, payment.key))
-
-
-def standing_with(store: LedgerStore, payment: Outgoing, progress: Progress | None) -> Standing:
+def standing_of(store: LedgerStore, payment: Outgoing, transaction: Transaction | None = None) -> Standing:
+    """Read a payment's state. Pass the transaction that is to change it, because another thread applies entries."""
+    if transaction is not None:
+        progress, version = transaction.read(PROGRESS, payment.key), transaction.version(PROGRESS, payment.key)
+    else:
+        stored = PROGRESS.newest(store, payment.key)
+        progress, version = (None, 0) if stored is None else (stored.value, stored.version)
     progress = progress or Progress(payment_id=f"{payment.payment_id:032x}")
     is_final = progress.state in _FINAL
     follow_up = FOLLOW_UP.read_or_empty(store, payment.key) if is_final else _NO_FOLLOW_UP
@@ -241,11 +245,20 @@ def standing_with(store: LedgerStore, payment: Outgoing, progress: Progress | No
     # A restored backup lacks whatever was sent after the backup was taken.
     may_have_left = progress.send_time_ns > 0 or payment.position < store.generation.position
     return Standing(
-        payment, progress, follow_up, is_reserved, may_have_left, due_ns, is_automatic,
+        payment, progress, version, follow_up, is_reserved, may_have_left, due_ns, is_automatic,
         may_be_sent=is_reserved and not may_have_left and not is_final,
         is_pending=is_reserved or follow_up.is_open,
-        needs_review=progress.state is OutgoingState.NEEDS_REVIEW or follow_up.is_open,
+        needs_review=progress.state is _NEEDS_REVIEW or follow_up.is_open,
         needs_booking=is_final if is_reserved else is_automatic,
+    )  # fmt: skip
+
+
+def advanced(before: Standing, progress: Progress) -> Standing:
+    """Return what `standing_of` will read once an open payment's next progress is written, and booked if final."""
+    is_open, has_left = progress.state not in _FINAL, before.may_have_left or progress.send_time_ns > 0
+    return replace(
+        before, progress=progress, version=before.version + 1, is_reserved=is_open, is_pending=is_open,
+        may_have_left=has_left, may_be_sent=is_open and not has_left, needs_review=progress.state is _NEEDS_REVIEW,
     )  # fmt: skip
 
 
@@ -256,26 +269,26 @@ def _has_closed_account(store: LedgerStore, payment: Outgoing) -> bool:
 
 def after_report(payment: Outgoing, progress: Progress, report: pb.Report) -> Progress:
     """Return the progress of a payment that has not ended, after a report. A repeated report changes nothing."""
-    state = progress.state
-    if report.outcome == pb.OUTCOME_SETTLED:
-        state = OutgoingState.SETTLED
-    elif report.outcome in (pb.OUTCOME_FAILED, pb.OUTCOME_REVERSED):
-        state = OutgoingState.FAILED
-    elif report.is_incomplete:
-        state = OutgoingState.NEEDS_REVIEW
-    elif report.outcome == pb.OUTCOME_ACCEPTED and state is not OutgoingState.NEEDS_REVIEW:
-        state = OutgoingState.ACCEPTED
+    state, outcome, is_incomplete = progress.state, report.outcome, report.is_incomplete
+    if outcome == pb.OUTCOME_SETTLED:
+        state = _SETTLED
+    elif outcome in (pb.OUTCOME_FAILED, pb.OUTCOME_REVERSED):
+        state = _FAILED
+    elif is_incomplete:
+        state = _NEEDS_REVIEW
+    elif outcome == pb.OUTCOME_ACCEPTED and state is not _NEEDS_REVIEW:
+        state = _ACCEPTED
     # Later messages in one state are not stored, because each new version outdates a proposed resolution.
-    takes_detail = state is not progress.state or (not progress.detail and state is not OutgoingState.NEEDS_REVIEW)
+    takes_detail = state is not progress.state or (not progress.detail and state is not _NEEDS_REVIEW)
     return replace(
         progress,
         state=state,
         provider_reference=progress.provider_reference or provider_reference_of(report.provider_reference),
-        detail=printable(report.detail, DETAIL_LENGTH_MAX) if takes_detail or report.is_incomplete else progress.detail,
+        detail=printable(report.detail, DETAIL_LENGTH_MAX) if takes_detail or is_incomplete else progress.detail,
         memo=progress.memo or (report.memo and printable(report.memo, PROVIDER_REFERENCE_LENGTH_MAX)),
         discount_minor=progress.discount_minor or _discount_minor(payment, report),
-        tokens=tokens_of(report),
-        units=printable(report.units, UNITS_LENGTH_MAX) if state is OutgoingState.SETTLED else "",
+        tokens=tokens_of(report) if state is _SETTLED else (),
+        units=printable(report.units, UNITS_LENGTH_MAX) if state is _SETTLED else "",
     )
 
 

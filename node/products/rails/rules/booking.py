@@ -6,22 +6,24 @@ Their IDs are derived from the payment's ID, so the ledger applies each of them 
 from __future__ import annotations
 
 import re
+import struct
 from collections import Counter
 from collections.abc import Sequence
 from itertools import count, islice, takewhile
 
+import numpy as np
 from kibubu.feed.v1 import feed_pb2
 from kibubu.raft.v1 import raft_pb2
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec.structs import replace
 
 from kibubu_client.currencies import CURRENCIES
-from node.ledger.records import Records, TransferFlag
+from node.ledger.records import TRANSFER_WORDS, Records, TransferFlag
 from node.ledger.statuses import TransferCode
 from node.payments.plan import LEGS_MAX, Leg, derived_id, pack_chain
 from node.products.rails.records import outgoing
 from node.products.rails.records.outgoing import FOLLOW_UP, Outgoing, OutgoingState, Progress, Standing
-from node.service.payments.history import end_id, id_of, legs_that_end, payment_id_of, receipt_text
+from node.service.payments.history import end_id, id_of, payment_id_of, receipt_text
 from node.service.payments.named_taxes import tax_name
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
@@ -31,8 +33,8 @@ from node.service.records.transaction import Transaction
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
 
 _ENDS = {
-    OutgoingState.SETTLED: (b"provider:done", TransferFlag.POST),
-    OutgoingState.FAILED: (b"provider:refused", TransferFlag.VOID),
+    OutgoingState.SETTLED: (b"provider:done", int(TransferFlag.POST)),
+    OutgoingState.FAILED: (b"provider:refused", int(TransferFlag.VOID)),
 }
 _RETURNED_AS = {
     TransferCode.AIRTIME: TransferCode.REVERSAL,
@@ -40,6 +42,9 @@ _RETURNED_AS = {
     TransferCode.FEE: TransferCode.FEE_RETURNED,
     TransferCode.PAYEE_FEE: TransferCode.FEE_RETURNED,  # The payer paid it as part of the amount.
 }
+_TRANSFER = struct.Struct("<16sQQq16s16s12xIHH4x32s")  # records.TRANSFER without reference, timeout_s and scoring
+_LINKED, _END, _DISCOUNT = int(TransferFlag.LINKED), TransferCode.PROVIDER_END, TransferCode.PARTNER_DISCOUNT
+_TAKING_BACK = 1  # the attempt number that takes a discount back; even numbers book it
 TOKENS_LISTED_MAX, TOKENS_READ_MAX = 5, 20
 
 
@@ -49,18 +54,33 @@ def stored_of(view: LedgerView, payment: Outgoing) -> StoredPayment:
     return stored
 
 
-def untried(store: LedgerStore, payments: Sequence[Outgoing]) -> set[int]:
-    """Return the IDs of the payments for which `pack_end` can use its first transfer IDs without looking them up."""
-    ids = [number for one in payments for number in (end_id(one.stored_id, 0), _discount_id(one, 0))]
-    used = store.are_used(ids)
-    return {one.payment_id for at, one in enumerate(payments) if not (used[2 * at] or used[2 * at + 1])}
-
-
-def pack_end(view: LedgerView, payment: Outgoing, final: Progress, *, is_untried: bool = False) -> bytes:
+def pack_end(view: LedgerView, payment: Outgoing, final: Progress) -> bytes:
     """Return the transfers that post or void a payment's reservation, and that book its discount."""
-    attempt = 0 if is_untried else view.history.end_attempt(payment.stored_id)
-    ends = legs_that_end(payment.stored_id, attempt, payment.leg_ids, *_ENDS[final.state], TransferCode.PROVIDER_END)
-    return pack_chain(payment.stored_id, ends) + _pack_discount(view, payment, final, is_untried=is_untried)
+    ends = _pack_ends(payment, final, view.history.end_attempt(payment.stored_id))
+    return ends + _pack_discount(view, payment, final)
+
+
+def pack_each_end(view: LedgerView, ended: Sequence[Standing]) -> bytes:
+    """Do `pack_end` for many payments, with one look-up unless an ID of their first attempts is used."""
+    packed = []
+    for one in ended:
+        payment, final = one.payment, one.progress
+        packed.append(_pack_ends(payment, final, 0))
+        if final.discount_minor and final.state is OutgoingState.SETTLED:
+            packed.append(_discount(view, payment, final, 0))
+    words = np.frombuffer(transfers := b"".join(packed), np.int64).reshape(-1, TRANSFER_WORDS)
+    if view.store.references(words[:, :2]).any():
+        return b"".join([pack_end(view, one.payment, one.progress) for one in ended])
+    return transfers
+
+
+def _pack_ends(payment: Outgoing, final: Progress, attempt: int) -> bytes:
+    (narrative, end), group, packed = _ENDS[final.state], payment.stored_id.to_bytes(16, "little"), b""
+    for leg, reserved in enumerate(payment.leg_ids):
+        own = end_id(payment.stored_id, attempt, leg).to_bytes(16, "little")
+        flags = end | _LINKED if leg + 1 < len(payment.leg_ids) else end
+        packed += _TRANSFER.pack(own, 0, 0, 0, reserved.to_bytes(16, "little"), group, 0, _END, flags, narrative)
+    return packed
 
 
 def pack_booking(view: LedgerView, standing: Standing) -> bytes:
@@ -94,30 +114,28 @@ def _discount_id(payment: Outgoing, attempt: int) -> int:
     return derived_id(payment.stored_id, "partner-discount", attempt)
 
 
-def _pack_discount(
-    view: LedgerView, payment: Outgoing, final: Progress, *, is_taken_back: bool = False, is_untried: bool = False
-) -> bytes:
+def _pack_discount(view: LedgerView, payment: Outgoing, final: Progress, *, is_taken_back: bool = False) -> bytes:
     """Book a settled payment's discount as revenue, or take it back if the payment is being refunded.
 
     A refusal of it must not keep the payer waiting, so outside an atomic group it is not linked to the other transfers.
     """
-    discount_minor, ledger = final.discount_minor, CURRENCIES[payment.currency].number
-    if not discount_minor or final.state is not OutgoingState.SETTLED:
+    if not final.discount_minor or final.state is not OutgoingState.SETTLED:
         return b""
-    for attempt in count(0, 2):  # A refused group uses up an ID. The number 1 takes the discount back.
-        number = _discount_id(payment, attempt)
-        booked = None if is_untried else view.store.lookup_transfer(number)
+    for attempt in count(0, 2):  # A refused group uses up an ID.
+        booked = view.store.lookup_transfer(_discount_id(payment, attempt))
         if booked is None or not int(booked.outcome["status"]):
             break
-    debit, credit = payment.partner_account, view.parties.system(ledger, "fees")
     if is_taken_back:
-        if booked is None:
-            return b""
-        debit, credit, number = credit, debit, _discount_id(payment, 1)
-    narrative = b"%032x" % payment.payment_id
-    return pack_chain(
-        number, [Leg(debit, credit, discount_minor, TransferCode.PARTNER_DISCOUNT, ledger, narrative=narrative)]
-    )
+        return _discount(view, payment, final, _TAKING_BACK) if booked is not None else b""
+    return _discount(view, payment, final, attempt)
+
+
+def _discount(view: LedgerView, payment: Outgoing, final: Progress, attempt: int) -> bytes:
+    own, ledger = _discount_id(payment, attempt).to_bytes(16, "little"), CURRENCIES[payment.currency].number
+    debit, credit, narrative = payment.partner_account, view.parties.operators(ledger)[0], b"%032x" % payment.payment_id
+    if attempt == _TAKING_BACK:
+        debit, credit = credit, debit
+    return _TRANSFER.pack(own, debit, credit, final.discount_minor, b"", own, ledger, _DISCOUNT, 0, narrative)
 
 
 def _returned_as(view: LedgerView, leg: Records) -> TransferCode | None:
@@ -237,6 +255,11 @@ def keep_tokens(transaction: Transaction, payment: Outgoing, tokens: Sequence[st
     """Write a settled payment's tokens, unless it has some already."""
     if tokens and not transaction.version(TOKENS, key := _tokens_key(payment)):
         transaction.put(TOKENS, key, Tokens(payment_id=f"{payment.payment_id:032x}", tokens=tuple(tokens), units=units))
+
+
+def keep_results(transaction: Transaction, payment: Outgoing, final: Progress) -> None:
+    keep_tokens(transaction, payment, final.tokens, final.units)
+    outgoing.keep_reference(transaction, payment, final)
 
 
 def entering_tokens(payment: Outgoing, tokens: Sequence[str], maker: str) -> raft_pb2.Command:

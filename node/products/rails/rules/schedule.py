@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import heapq
 from collections import Counter, OrderedDict, defaultdict
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from kibubu.rails.v1 import rails_pb2 as pb
@@ -32,6 +33,7 @@ class Entry:
     is_leased: bool = False
     is_in_backlog: bool = False
     is_query_requested: bool = False  # keeps a payment that has ended in the schedule until a connector has asked
+    is_query_optional: bool = False  # A delivery makes the requested query unnecessary.
     query_until_ns: int = 0  # A requested query without an answer is repeated at least until then.
     book_time_ns: int = 0  # the earliest time for the next attempt to book
 
@@ -56,12 +58,14 @@ class OutgoingSchedule:
         payment, progress = standing.payment, standing.progress
         number = payment.payment_id
         entry = self.entries.get(number) or Entry(standing)
-        if is_waiting := standing.is_waiting(now_ns):
+        if is_waiting := payment.wait_s > 0 and standing.is_waiting(now_ns):
             heapq.heappush(self._waits, (standing.due_ns, number))
         is_in_backlog = standing.is_reserved and not is_waiting
         if entry.is_in_backlog != is_in_backlog:
             self.backlogs[payment.partner_account] += 1 if is_in_backlog else -1
         entry.standing, entry.is_in_backlog = standing, is_in_backlog
+        if entry.is_query_optional and progress.state is OutgoingState.SETTLED:
+            entry.is_query_requested = False
         is_kept = standing.is_pending or entry.is_query_requested
         for table, belongs in (
             (self.entries, is_kept),
@@ -71,15 +75,18 @@ class OutgoingSchedule:
         ):
             if belongs:
                 table[number] = entry
-            else:
-                table.pop(number, None)
+            elif table and number in table:
+                del table[number]
         if is_kept and progress.provider_reference:
             self._by_reference[payment.partner, progress.provider_reference] = entry
-        else:
+        elif progress.provider_reference:
             self._by_reference.pop((payment.partner, progress.provider_reference), None)
-        if entry.needs_query and not entry.query_time_ns:  # An unanswered send keeps its lease across a leader change.
+        if not entry.query_time_ns and entry.needs_query:  # An unanswered send keeps its lease across a leader change.
             lease_end_ns = 0 if progress.state is OutgoingState.ACCEPTED else progress.send_time_ns + LEASE_NS
             self._plan_query(entry, max(now_ns, lease_end_ns), is_leased=now_ns < lease_end_ns)
+
+    def entries_of(self, payment_ids: Iterable[int]) -> dict[int, Entry]:
+        return {number: entry for number in payment_ids if (entry := self.entries.get(number)) is not None}
 
     def end_waits(self, now_ns: int) -> None:
         while self._waits and self._waits[0][0] <= now_ns:
@@ -87,10 +94,10 @@ class OutgoingSchedule:
             if entry is not None and not entry.is_in_backlog:
                 self.update(entry.standing, now_ns)
 
-    def take_sends(self, partner: str, count: int) -> list[Outgoing]:
+    def take_sends(self, partner: str, count: int) -> list[Standing]:
         """Remove the oldest unsent payments from the queue. `update` returns those that stay unsent."""
         queue = self._sends.get(partner, OrderedDict())
-        return [queue.popitem(last=False)[1].standing.payment for _ in range(min(count, len(queue)))]
+        return [queue.popitem(last=False)[1].standing for _ in range(min(count, len(queue)))]
 
     def lease_queries(self, partner: str, count: int, now_ns: int) -> list[Standing]:
         heap, leased = self._queries.get(partner, []), list[Standing]()
@@ -104,23 +111,22 @@ class OutgoingSchedule:
                     leased.append(entry.standing)
         return leased
 
-    def end_lease(self, payment_id: int, now_ns: int, *, is_answered: bool) -> None:
+    def end_lease(self, entry: Entry, now_ns: int, *, is_answered: bool) -> None:
         """Plan the next query after a report, with exponential backoff.
 
         A requested query without an answer is repeated until the pause reaches its maximum. Otherwise one failed call
         would hide the reversal of a payment that has ended.
         """
-        if (entry := self.entries.get(payment_id)) is None:
-            return
         has_new_callback = not entry.query_pause_ns  # It arrived during the lease.
         may_repeat = entry.query_pause_ns < QUERY_PAUSE_NS_MAX or now_ns < entry.query_until_ns
         entry.is_query_requested &= has_new_callback or (not is_answered and may_repeat)
         self._plan_query(entry, now_ns + entry.query_pause_ns, is_leased=False)
         entry.query_pause_ns = min(max(2 * entry.query_pause_ns, QUERY_PAUSE_NS_MIN), QUERY_PAUSE_NS_MAX)
 
-    def request_query(self, standing: Standing, now_ns: int, until_ns: int = 0) -> None:
+    def request_query(self, standing: Standing, now_ns: int, until_ns: int = 0, *, is_optional: bool = False) -> None:
         """Make a payment due now, or at the end of its current lease."""
         entry = self.entries.setdefault(standing.payment.payment_id, Entry(standing))
+        entry.is_query_optional = is_optional and (entry.is_query_optional or not entry.is_query_requested)
         entry.is_query_requested, entry.query_until_ns = True, max(entry.query_until_ns, until_ns)
         if entry.is_leased:
             entry.query_pause_ns = 0

@@ -34,7 +34,7 @@ def cancel_in(view: LedgerView, transaction: Transaction, stored: StoredPayment)
     may_repeat = view.store.generation.position and not payment.wait_s  # a delivered payment that a restore lost
     if may_repeat and any(books.lost_days(view.store, payment.currency, payment.partner_account)):
         return False
-    standing = outgoing.standing_with(view.store, payment, transaction.read(PROGRESS, payment.key))
+    standing = outgoing.standing_of(view.store, payment, transaction)
     if not standing.may_be_sent or settling.is_repeat(view.store, payment):
         return False
     failed = replace(standing.progress, state=OutgoingState.FAILED, detail=REPORTED)

@@ -4,12 +4,14 @@ import asyncio
 import gc
 
 import pytest
+from kibubu.raft.v1 import raft_pb2
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec.structs import replace
 
 from node.ledger import ruleset
 from node.ledger.columns import AccountFlag
 from node.products.rails.records import outgoing
+from tests.service.one_node import raw
 from tests.service.products.rails.exchange import PRICE_MINOR, Exchange
 
 
@@ -73,3 +75,43 @@ async def test_discount_of_a_refused_group_is_booked_once_and_can_be_taken_back(
     assert exchange.money() == (PRICE_MINOR, PRICE_MINOR - 200)
     assert await exchange.report(1, pb.OUTCOME_REVERSED) == pb.STATE_REVERSED
     assert exchange.money() == (0, 0)
+
+
+async def test_overtaken_answer_does_not_hold_back_the_others_of_its_batch(exchange):
+    await exchange.buy(2)
+    await exchange.claim()
+    overtake_next_entry(exchange, outgoing.OutgoingState.FAILED)
+    usual = {"partner": "alpha", "outcome": pb.OUTCOME_SETTLED, "discount_minor": 200}
+    standings = await exchange.engine.report([pb.Report(payment_id=raw(one), **usual) for one in (1, 2)])
+    assert [one.public_state for one in standings] == [pb.STATE_FAILED, pb.STATE_SETTLED]
+    assert exchange.money() == (PRICE_MINOR, PRICE_MINOR - 200)
+
+
+@pytest.mark.parametrize("is_incomplete", [False, True])
+@pytest.mark.parametrize("outcome", pb.Outcome.values())
+async def test_derived_state_is_the_stored_one(node, exchange, outcome, is_incomplete):
+    sent = exchange.engine.schedule.entries[1].standing
+    assert sent == outgoing.standing_of(node.store, sent.payment)
+    report = pb.Report(payment_id=raw(1), partner="alpha", outcome=outcome, is_incomplete=is_incomplete, detail="x")
+    assert await exchange.engine.report([report]) == [outgoing.standing_of(node.store, sent.payment)]
+
+
+@pytest.mark.parametrize(("rules", "action"), [(ruleset.NEWEST, "put_documents"), (ruleset.SAFEGUARDS, "put_document")])
+async def test_claims_and_reports_share_an_entry_in_a_form_that_all_nodes_can_apply(node, exchange, rules, action):
+    node.put_rules(rules)
+    await exchange.buy(2)
+    reports = [pb.Report(payment_id=raw(1), partner="alpha", outcome=pb.OUTCOME_ACCEPTED)]
+    await exchange.call("ClaimPayments", capacities=[{"partner": "alpha", "sends_max": 1}], reports=reports)
+    written = node.store.from_entry(node.store.applied_position, lambda opened: opened.entry.commands)
+    assert [one.WhichOneof("action") for one in raft_pb2.Commands.FromString(written).commands] == [action] * 2
+
+
+@pytest.mark.parametrize("denials", [[False], [True], [True, False], [False, True]])
+async def test_callback_during_a_query_that_finds_a_delivery_causes_another_only_if_it_denies(exchange, denials):
+    await exchange.report(1, pb.OUTCOME_ACCEPTED, provider_reference="AT-1")
+    await exchange.wait(2)
+    assert await exchange.claim() == [(1, pb.ACTION_QUERY)]
+    queries = [{"partner": "alpha", "provider_reference": "AT-1", "denies_delivery": one} for one in denials]
+    await exchange.call("RequestQueries", queries=queries)
+    await exchange.report(1, pb.OUTCOME_SETTLED)
+    assert len(await exchange.claim()) == any(denials)

@@ -201,6 +201,7 @@ class Command(_message.Message):
     ENCRYPT_NAME_FIELD_NUMBER: _builtins.int
     ERASE_ACCOUNT_FIELD_NUMBER: _builtins.int
     DESTROY_KEY_FIELD_NUMBER: _builtins.int
+    PUT_DOCUMENTS_FIELD_NUMBER: _builtins.int
     request_id: _builtins.bytes
     """16 bytes big-endian; with the content, the idempotency key"""
     @_builtins.property
@@ -239,6 +240,8 @@ class Command(_message.Message):
     def erase_account(self) -> Global___EraseAccount: ...
     @_builtins.property
     def destroy_key(self) -> Global___DestroyKey: ...
+    @_builtins.property
+    def put_documents(self) -> Global___PutDocuments: ...
     def __init__(
         self,
         *,
@@ -261,12 +264,13 @@ class Command(_message.Message):
         encrypt_name: Global___EncryptName | None = ...,
         erase_account: Global___EraseAccount | None = ...,
         destroy_key: Global___DestroyKey | None = ...,
+        put_documents: Global___PutDocuments | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "add_handle", b"add_handle", "block_account", b"block_account", "change_flags", b"change_flags", "create_account", b"create_account", "destroy_key", b"destroy_key", "encrypt_name", b"encrypt_name", "erase_account", b"erase_account", "note_declined", b"note_declined", "note_wrong_secret", b"note_wrong_secret", "put_document", b"put_document", "remove_handle", b"remove_handle", "set_flags", b"set_flags", "set_language", b"set_language", "set_name", b"set_name", "set_overdraft_limit", b"set_overdraft_limit", "set_pin_verifier", b"set_pin_verifier", "set_sim_swap_time", b"set_sim_swap_time", "set_tier", b"set_tier"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "add_handle", b"add_handle", "block_account", b"block_account", "change_flags", b"change_flags", "create_account", b"create_account", "destroy_key", b"destroy_key", "encrypt_name", b"encrypt_name", "erase_account", b"erase_account", "note_declined", b"note_declined", "note_wrong_secret", b"note_wrong_secret", "put_document", b"put_document", "put_documents", b"put_documents", "remove_handle", b"remove_handle", "set_flags", b"set_flags", "set_language", b"set_language", "set_name", b"set_name", "set_overdraft_limit", b"set_overdraft_limit", "set_pin_verifier", b"set_pin_verifier", "set_sim_swap_time", b"set_sim_swap_time", "set_tier", b"set_tier"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "add_handle", b"add_handle", "block_account", b"block_account", "change_flags", b"change_flags", "create_account", b"create_account", "destroy_key", b"destroy_key", "encrypt_name", b"encrypt_name", "erase_account", b"erase_account", "note_declined", b"note_declined", "note_wrong_secret", b"note_wrong_secret", "put_document", b"put_document", "remove_handle", b"remove_handle", "request_id", b"request_id", "set_flags", b"set_flags", "set_language", b"set_language", "set_name", b"set_name", "set_overdraft_limit", b"set_overdraft_limit", "set_pin_verifier", b"set_pin_verifier", "set_sim_swap_time", b"set_sim_swap_time", "set_tier", b"set_tier"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["action", b"action", "add_handle", b"add_handle", "block_account", b"block_account", "change_flags", b"change_flags", "create_account", b"create_account", "destroy_key", b"destroy_key", "encrypt_name", b"encrypt_name", "erase_account", b"erase_account", "note_declined", b"note_declined", "note_wrong_secret", b"note_wrong_secret", "put_document", b"put_document", "put_documents", b"put_documents", "remove_handle", b"remove_handle", "request_id", b"request_id", "set_flags", b"set_flags", "set_language", b"set_language", "set_name", b"set_name", "set_overdraft_limit", b"set_overdraft_limit", "set_pin_verifier", b"set_pin_verifier", "set_sim_swap_time", b"set_sim_swap_time", "set_tier", b"set_tier"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_action: _TypeAlias = _typing.Literal["create_account", "add_handle", "set_flags", "set_overdraft_limit", "set_pin_verifier", "set_name", "put_document", "set_tier", "set_sim_swap_time", "block_account", "remove_handle", "change_flags", "note_wrong_secret", "note_declined", "set_language", "encrypt_name", "erase_account", "destroy_key"]  # noqa: Y015
+    _WhichOneofReturnType_action: _TypeAlias = _typing.Literal["create_account", "add_handle", "set_flags", "set_overdraft_limit", "set_pin_verifier", "set_name", "put_document", "set_tier", "set_sim_swap_time", "block_account", "remove_handle", "change_flags", "note_wrong_secret", "note_declined", "set_language", "encrypt_name", "erase_account", "destroy_key", "put_documents"]  # noqa: Y015
     _WhichOneofArgType_action: _TypeAlias = _typing.Literal["action", b"action"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_action) -> _WhichOneofReturnType_action | None: ...
 
@@ -628,6 +632,44 @@ class PutDocument(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__replaces_version) -> _WhichOneofReturnType__replaces_version | None: ...
 
 Global___PutDocument: _TypeAlias = PutDocument  # noqa: Y015
+
+@_typing.final
+class PutDocuments(_message.Message):
+    """Writes many documents of one kind, or none of them, from rules version 5. The lists have one item for each document."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KIND_FIELD_NUMBER: _builtins.int
+    KEYS_FIELD_NUMBER: _builtins.int
+    BODIES_FIELD_NUMBER: _builtins.int
+    AUTHOR_FIELD_NUMBER: _builtins.int
+    REPLACES_VERSIONS_FIELD_NUMBER: _builtins.int
+    kind: _builtins.str
+    author: _builtins.str
+    @_builtins.property
+    def keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """all different"""
+
+    @_builtins.property
+    def bodies(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]: ...
+    @_builtins.property
+    def replaces_versions(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    def __init__(
+        self,
+        *,
+        kind: _builtins.str = ...,
+        keys: _abc.Iterable[_builtins.str] | None = ...,
+        bodies: _abc.Iterable[_builtins.bytes] | None = ...,
+        author: _builtins.str = ...,
+        replaces_versions: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["author", b"author", "bodies", b"bodies", "keys", b"keys", "kind", b"kind", "replaces_versions", b"replaces_versions"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PutDocuments: _TypeAlias = PutDocuments  # noqa: Y015
 
 @_typing.final
 class Proposed(_message.Message):
