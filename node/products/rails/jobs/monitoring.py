@@ -90,12 +90,9 @@ class RailsMetrics(Collector):
         return names
 
     def _add_queues(self, pending: GaugeMetricFamily, oldest: GaugeMetricFamily, names: set[str], now_ns: int) -> None:
-        dues_ns = defaultdict[tuple[str, OutgoingState], list[int]](list)
-        for entry in [*self._engine.schedule.entries.values()]:  # a copy, because this runs in another thread
-            if (one := entry.standing).is_pending and (entry.is_in_backlog or not one.is_waiting(now_ns)):
-                state = OutgoingState.NEEDS_REVIEW if one.needs_review else one.progress.state
-                dues_ns[one.payment.partner, state].append(one.due_ns)
-        for partner in names | {name for name, _ in dues_ns}:
+        tables = self._engine.schedule.dues_ns.copy()  # Copies are needed, because this runs in another thread.
+        dues_ns = defaultdict(list, {key: [*table.values()] for key, table in tables.items()})
+        for partner in names | {name for (name, _), times_ns in dues_ns.items() if times_ns}:
             since_ns = min(min([now_ns, *dues_ns[partner, state]]) for state in OutgoingState)
             oldest.add_metric([partner], (now_ns - since_ns) / 1e9)
             for state in _PENDING:

@@ -35,6 +35,7 @@ class Entry:
     is_query_requested: bool = False  # keeps a payment that has ended in the schedule until a connector has asked
     is_query_optional: bool = False  # A delivery makes the requested query unnecessary.
     query_until_ns: int = 0  # A requested query without an answer is repeated at least until then.
+    listed_in: dict[int, int] | None = None  # its table in `OutgoingSchedule.dues_ns`
     book_time_ns: int = 0  # the earliest time for the next attempt to book
 
     @property
@@ -48,6 +49,8 @@ class OutgoingSchedule:
         self.entries: dict[int, Entry] = {}  # by payment ID, like the following tables
         self.in_review: dict[int, Entry] = {}
         self.to_book: dict[int, Entry] = {}
+        # When each pending payment became due, by partner and state, so that the metrics need not visit every entry.
+        self.dues_ns = defaultdict[tuple[str, OutgoingState], dict[int, int]](dict)
         self._sends: defaultdict[str, OrderedDict[int, Entry]] = defaultdict(OrderedDict)
         self._queries: defaultdict[str, list[tuple[int, int]]] = defaultdict(list)  # heaps of time and payment ID
         self._waits: list[tuple[int, int]] = []  # a heap of the same
@@ -64,6 +67,13 @@ class OutgoingSchedule:
         if entry.is_in_backlog != is_in_backlog:
             self.backlogs[payment.partner_account] += 1 if is_in_backlog else -1
         entry.standing, entry.is_in_backlog = standing, is_in_backlog
+        listed_in, entry.listed_in = entry.listed_in, None
+        if standing.is_pending and not is_waiting:
+            state = OutgoingState.NEEDS_REVIEW if standing.needs_review else progress.state
+            entry.listed_in = self.dues_ns[payment.partner, state]
+            entry.listed_in[number] = standing.due_ns
+        if listed_in is not None and listed_in is not entry.listed_in:
+            del listed_in[number]
         if entry.is_query_optional and progress.state is OutgoingState.SETTLED:
             entry.is_query_requested = False
         is_kept = standing.is_pending or entry.is_query_requested
@@ -143,27 +153,19 @@ class OutgoingSchedule:
         heapq.heappush(self._queries[payment.partner], (time_ns, payment.payment_id))
 
 
-def claim_of(view: LedgerView, standing: Standing, action: pb.Action.ValueType) -> pb.Claim:
+def fill_claim(claim: pb.Claim, view: LedgerView, standing: Standing, action: pb.Action.ValueType) -> None:
     payment, progress = standing.payment, standing.progress
-    claim = pb.Claim(
-        payment_id=payment.payment_id.to_bytes(16, "big"),
-        partner=payment.partner,
-        action=action,
-        lease_ms=LEASE_NS // 10**6,
-        amount_minor=payment.amount_minor,
-        currency=payment.currency,
-        provider_reference=progress.provider_reference,
-        send_time_ns=progress.send_time_ns,
-        memo=progress.memo,
-        payer_account=payment.payer_account,
-        create_time_ns=standing.due_ns,  # Some partners refuse a request whose ID has an earlier day.
-    )
+    claim.payment_id, claim.partner = payment.payment_id.to_bytes(16, "big"), payment.partner
+    claim.action, claim.lease_ms, claim.payer_account = action, LEASE_NS // 10**6, payment.payer_account
+    claim.amount_minor, claim.currency = payment.amount_minor, payment.currency
+    claim.provider_reference, claim.memo = progress.provider_reference, progress.memo
+    claim.send_time_ns = progress.send_time_ns
+    claim.create_time_ns = standing.due_ns  # Some partners refuse a request whose ID has an earlier day.
     if payment.destination is None:
         claim.airtime.msisdn = payment.recipient
     else:
         claim.receipt = payment.receipt
         add_parties(claim, view, payment.kind, payment.payer_account, payment.destination)
-    return claim
 
 
 def add_parties(claim: pb.Claim, view: LedgerView, kind: int, payer_account: int, destination: Destination) -> None:

@@ -21,7 +21,7 @@ from node.products.rails.jobs.engine import BATCH_MAX, OutgoingEngine
 from node.products.rails.orders import OutgoingQuotes
 from node.products.rails.records import destinations
 from node.products.rails.rules import booking
-from node.products.rails.rules.schedule import claim_of
+from node.products.rails.rules.schedule import fill_claim
 from node.products.rails.terms import Institution, Wallet, routes_of
 from node.service.product import NodeParts
 from node.service.rpc.auth import role_of
@@ -49,9 +49,11 @@ class ConnectorServicer(Servicer, rails_pb2_grpc.ConnectorServiceServicer):
         check_count("reports", len(request.reports), BATCH_MAX)
         claiming, reporting = self._engine.claim(request.capacities), self._try_report(request.reports)
         (sends, queries), is_reported = await asyncio.gather(claiming, reporting)
-        claims = [claim_of(self._view, one, pb.ACTION_SEND) for one in sends]
-        claims += (claim_of(self._view, one, pb.ACTION_QUERY) for one in queries)
-        return pb.ClaimPaymentsResponse(claims=claims, is_reported=is_reported)
+        response = pb.ClaimPaymentsResponse(is_reported=is_reported)
+        for action, standings in ((pb.ACTION_SEND, sends), (pb.ACTION_QUERY, queries)):
+            for one in standings:
+                fill_claim(response.claims.add(), self._view, one, action)
+        return response
 
     async def _try_report(self, reports: Sequence[pb.Report]) -> bool:
         """Return whether the reports are recorded. A failure or delay must not lose the claims of the same call."""
