@@ -37,7 +37,7 @@ from node.payments.receipts import POSITIONS, ParsedReceipt, Receipts
 from node.storage.batch_codec import OpenBatch, chain_hash_of, decode_batch, first_seen_in, open_batch
 from node.storage.books.ledger_db import LedgerDb
 from node.storage.books.long_readers import GrowthGuard
-from node.storage.books.memtable import Memtable, id_key
+from node.storage.books.memtable import Memtable, id_key, id_words
 from node.storage.books.payments_made import (
     PRINCIPALS,
     Batches,
@@ -297,6 +297,10 @@ class LedgerReader:
             if self._active.ids.find_ids(words, out):
                 self.find_ids(words, out)
         return out
+
+    def are_used(self, numbers: Sequence[int]) -> list[bool]:
+        """Return whether each transfer ID is taken, which costs little more than one `lookup_transfer`."""
+        return [*map(bool, self.references(id_words(map(id_key, numbers))).tolist())] if numbers else []
 
     def lookup_transfer(self, number: int) -> StoredTransfer | None:
         low, high = split_id(number)
