@@ -25,8 +25,8 @@ from connectors.simulator.network import NOTICE, Network, Provider, host_app
 from connectors.simulator.wallets import Wallets, WalletsTable
 from kibubu_shared.process.addresses import is_loopback
 from kibubu_shared.process.config import ConfigError, Table, reading
-from kibubu_shared.process.settings import Address, FilePath, Listen, OperatorTable, host_and_port
 from kibubu_shared.process.serving_loop import ServingLoop
+from kibubu_shared.process.settings import Address, FilePath, Listen, OperatorTable, host_and_port
 from kibubu_shared.process.start import begin, refuse, until_stopped
 
 STEP_S = 2.0

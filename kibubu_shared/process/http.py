@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import select
 import ssl
 from collections.abc import Callable
 from typing import Any
@@ -72,11 +73,19 @@ class TimedHttpProtocol(HttpToolsProtocol):
     def _make_room(self) -> None:
         while self.limit_concurrency is not None and len(self.connections) >= self.limit_concurrency:
             longest = next(iter(self._silent))
-            if longest is self:
+            if longest is self or longest._has_unread_request():
                 break
             del self._silent[longest]
             self.connections.discard(longest)
             longest.transport.abort()
+
+    def _has_unread_request(self) -> bool:
+        """Return whether the first request has arrived, but is still unread, as happens in a burst of connections."""
+        if self.cycle is not None or self._head_bytes or self.transport.is_closing():
+            return False
+        readable = select.poll()
+        readable.register(self.transport.get_extra_info("socket").fileno(), select.POLLIN)
+        return bool(readable.poll(0))
 
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)

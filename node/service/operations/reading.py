@@ -10,6 +10,7 @@ import asyncio
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_READ, Key
+from kibubu.payments.v1.payments_pb2 import Outcome
 
 from node.ledger import layout
 from node.ledger.records import answered_id, asked_id
@@ -21,10 +22,10 @@ from node.service.operations.operation_limits import OPERATIONS_PAGE_DEFAULT, OP
 from node.service.operations.parties import outside_payee, outside_sender, party_of
 from node.service.operations.refusals import RefusedError, refused_by
 from node.service.operations.stored import Listing, OperationIds
-from node.service.payments.history import receipt_text
+from node.service.payments.history import receipt_text, terms_in
 from node.service.payments.named_taxes import add_paid_taxes
 from node.service.payments.parties import outside_party
-from node.service.payments.stored import StoredPayments
+from node.service.payments.stored import StoredPayments, payee_fee_minor_in
 from node.service.payments.view import LedgerView
 from node.service.records.record_type import long_read
 from node.storage.books.ledger_store import StoredPayment
@@ -51,7 +52,7 @@ class Transactions:
         """Complete the operation from its payment, or mark it as reserved. Raise RefusedError if the payment failed."""
         transaction = operation.transaction
         transaction.payment_id = asked_id(payment.record).to_bytes(16, "big")
-        outcome, end = self._payments.outcome_in(payment), self._view.history.end(payment)
+        outcome, end = self._outcome(payment), self._view.history.end(payment)
         if outcome.gsma_code:
             raise refused_by(outcome.status)
         transaction.receipt, transaction.pay_time_ns = outcome.receipt, outcome.timestamp_ns
@@ -80,6 +81,18 @@ class Transactions:
             operation.wait, operation.expire_time_ns = pb.WAIT_PARTNER if is_with_partner else pb.WAIT_RESERVED, 0
         else:
             operation.state = pb.STATE_COMPLETED
+
+    def _outcome(self, payment: StoredPayment) -> Outcome:
+        """Return at least the fields that `settle` needs. The whole outcome costs several times as much."""
+        record, legs, terms = payment.record, payment.legs, terms_in(payment)
+        is_plain = len(legs) and not any([record["status"], *legs["status"].tolist(), *legs["flags"].tolist()])
+        if not is_plain or terms.ends_abroad or terms.has_outside_party:
+            return self._payments.outcome_in(payment)
+        return Outcome(
+            receipt=receipt_text(self._view.store, payment), timestamp_ns=payment.timestamp_ns,
+            amount_minor=int(record["amount_minor"]), fee_minor=int(record["fee_minor"]),
+            payee_fee_minor=payee_fee_minor_in(payment.transfers, int(record["excise_minor"]), terms),
+        )  # fmt: skip
 
     def balance_minor(self, payment: StoredPayment, account: int) -> int:
         """Return the account's available balance after the payment, or the current one if it was reserved first."""

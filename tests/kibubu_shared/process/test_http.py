@@ -21,7 +21,7 @@ from uvicorn.server import ServerState
 from kibubu_shared.process.http import HEAD_BYTES_MAX, KEEP_ALIVE_S, REQUEST_S, TimedHttpProtocol
 
 PROGRAM = """
-import sys
+import os, sys
 from kibubu_shared.process.http import serve
 
 async def app(scope, receive, send):
@@ -33,6 +33,7 @@ async def app(scope, receive, send):
     await receive()
     path = scope["path"][1:]
     body = b"x" * int(path) if path else scope["client"][0].encode()
+    body = b"%d" % os.getpid() if scope["query_string"] == b"pid" else body
     await send({"type": "http.response.start", "status": 200, "headers": [(b"content-length", b"%d" % len(body))]})
     await send({"type": "http.response.body", "body": body})
 
@@ -124,6 +125,21 @@ def test_the_longest_silent_makes_room(server: int) -> None:
             caller.sendall(ask(3))
             assert caller.recv(65_536).startswith(b"HTTP/1.1 200 OK\r\n")
         assert silent[0].recv(1) == b""
+
+
+def test_each_request_of_a_burst_beyond_the_limit_gets_a_response(server: int) -> None:
+    """A reset would leave the caller without the request's outcome."""
+    with contextlib.ExitStack() as stack:
+        (first := stack.enter_context(connected(server))).sendall(b"GET /?pid HTTP/1.1\r\n\r\n")
+        os.kill(pid := int(first.recv(65_536).split()[-1]), signal.SIGSTOP)
+        try:
+            os.waitpid(pid, os.WUNTRACED)
+            callers = [stack.enter_context(connected(server)) for _ in range(30)]
+            for caller in callers:
+                caller.sendall(ask(3))
+        finally:
+            os.kill(pid, signal.SIGCONT)
+        assert {caller.recv(12) for caller in callers} <= {b"HTTP/1.1 200", b"HTTP/1.1 503"}
 
 
 class Line:
