@@ -85,13 +85,14 @@ def _check_group_writes(
         else:
             for one in found:
                 newest[one.kind, one.key] = one
+            last = found[-1]
             if claimed and not claimed.isdisjoint([(one.kind, one.key) for one in found]):
-                refusal = CommandStatus.DOCUMENT_VERSION_DIFFERS, one.version - 1
-            elif one.kind in READ_BY_LEDGER:  # These change the rules by which the group's own transfers are decided.
-                refusal = CommandStatus.DOCUMENT_BREAKS_ITS_RULES, one.version - 1
+                refusal = CommandStatus.DOCUMENT_VERSION_DIFFERS, last.version - 1
+            elif last.kind in READ_BY_LEDGER:  # These change the rules by which the group's own transfers are decided.
+                refusal = CommandStatus.DOCUMENT_BREAKS_ITS_RULES, last.version - 1
             else:
                 documents += found
-                results.append((_OK, one.version))
+                results.append((_OK, last.version))
                 continue
         return [], [refusal if at == len(results) else _FAILED for at in range(len(commands))]
     claimed.update(newest)

@@ -175,7 +175,7 @@ class RecordType(Generic[K, V]):
         """Return one command without a request ID for many writes, each a key, a value and the version to replace.
 
         All apply or none does, at a fraction of the cost of single commands. This needs the rules version
-        ATOMIC_GROUPS. Such writes are not encrypted, and cause no notification in the change feed.
+        ATOMIC_GROUPS. Such writes are not encrypted, and cause no notification, callback or revocation.
         """
         if self.name in CONVERTERS:
             raise ValueError(f"records of the type {self.name} contain personal data, and must be written singly")

@@ -18,6 +18,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.documents import BODY_BYTES_MAX, KEY_FORM
 from node.ledger.records import TRANSFER
+from node.ledger.ruleset import ATOMIC_GROUPS
 from node.service import sources
 from node.service.limits import OUTCOME_WAIT_S
 from node.service.records.record_type import K, RecordType, V, put_command
@@ -45,7 +46,7 @@ class Transaction:
         self.now_ns = now_ns
         self.size_bytes = 0
         self.transfers = b""  # packed, with new IDs; they need a write beside them, and `rollback` keeps them
-        self.bulk: raft_pb2.Command | None = None  # from `RecordType.put_all`; reads and `rollback` ignore it
+        self.many: raft_pb2.Command | None = None  # from `RecordType.put_all`; reads and savepoints ignore it
         self._store, self._author = store, author
         self._newest: dict[_Name, _Version | None] = {}
         # Name, replaced version, new version and body. An overwrite has a unique version of 0 or less.
@@ -104,14 +105,16 @@ class Transaction:
             command = put_command(kind, key, body, self._author, version - 1 if version > 0 else None)
             command.request_id = next(ids)
             commands.append(command)
-        if self.bulk is not None:
-            self.bulk.request_id = next(ids)
-            commands.append(self.bulk)
+        if self.many is not None:
+            if self._store.rules < ATOMIC_GROUPS:  # The command would stop a node of an earlier release.
+                raise ValueError(f"a write of many records needs rules version {ATOMIC_GROUPS}")
+            self.many.request_id = next(ids)
+            commands.append(self.many)
         return commands
 
     async def commit(self, admission: Admission) -> bool:
         """Log the transaction, and return whether the ledger accepted it. Raises a ServiceError."""
-        if not self._writes and not self.transfers and self.bulk is None:
+        if not self._writes and not self.transfers and self.many is None:
             return True
         (is_accepted,), _ = await submit_each(admission, [self], wait_s=OUTCOME_WAIT_S)
         return is_accepted

@@ -163,7 +163,7 @@ async def test_bulk_write_applies_wholly_or_not_at_all_in_memory_and_on_disk(nod
 
     async def write(versions, singles="", *amounts_minor):
         transaction = books.transaction(singles, *amounts_minor)
-        transaction.bulk = NOTE.put_all(zip("abc", [b"y"] * 3, versions, strict=True), "test")
+        transaction.many = NOTE.put_all(zip("abc", [b"y"] * 3, versions, strict=True), "test")
         return await transaction.commit(admission)
 
     assert await books.transaction("ab").commit(admission)
@@ -180,11 +180,21 @@ async def test_bulk_write_applies_wholly_or_not_at_all_in_memory_and_on_disk(nod
     assert books.state() == (dict.fromkeys("abc", b"y") | {"d": b"x"}, 5)
 
 
+async def test_bulk_write_is_not_logged_while_an_earlier_release_may_apply_it(node, admission):
+    transaction = Books(node).transaction("")
+    node.put_rules(4)
+    proposed = node.proposed
+    transaction.many = NOTE.put_all([("a", b"y", 0)], "test")
+    with pytest.raises(ValueError, match="rules version 5"):
+        await transaction.commit(admission)
+    assert node.proposed == proposed
+
+
 async def test_bulk_write_with_transfers_is_neither_overtaken_nor_doubled(node, admission):
     books = Books(node)
     first, second, third = (books.transaction("", 5) for _ in range(3))
     for transaction, keys in ((first, "ab"), (second, "cd"), (third, "de")):
-        transaction.bulk = NOTE.put_all([(key, b"y", 0) for key in keys], "test")
+        transaction.many = NOTE.put_all([(key, b"y", 0) for key in keys], "test")
     assert await asyncio.gather(first.commit(admission), books.transaction("b").commit(admission)) == [True, False]
     assert (await submit_each(admission, [second, third]))[0] == [True, False]
 

@@ -79,6 +79,9 @@ class Journal:
         for command, outcome in zip(commands, result.commands, strict=True):
             if (put := command.put_document).kind and not outcome.status:
                 self.documents[put.kind, put.key].append((self.today, put.body))
+            if (many := command.put_documents).kind and not outcome.status:
+                for key, body in zip(many.keys, many.bodies, strict=True):
+                    self.documents[many.kind, key].append((self.today, body))
             if (swap := command.set_sim_swap_time).account_number and not outcome.status:
                 self.swaps[swap.account_number] = swap.swapped_s * 10**9
         self.payments += [

@@ -198,7 +198,7 @@ class OutgoingEngine:
             return False
         transaction, term = Transaction(self._store, self._view.time_ns(), _CONNECTOR), self._term
         writes = [(before.payment.key, after.progress, before.version) for before, after in steps]
-        transaction.bulk = PROGRESS.put_all(writes, _CONNECTOR)
+        transaction.many = PROGRESS.put_all(writes, _CONNECTOR)
         ended = [after for _, after in steps if not after.is_reserved]
         transaction.transfers = booking.pack_each_end(self._view, ended) if ended else b""
         for one in ended:
@@ -210,7 +210,7 @@ class OutgoingEngine:
                 (is_accepted,), _ = await submit_each(self._admission, [transaction], term=term)
             finally:
                 schedule, now_ns = self.schedule, self._view.time_ns()
-                for before, after in steps:  # If the entry has changed meanwhile, it may show a later write.
+                for before, after in steps:  # A state that the schedule has read meanwhile may show a later write.
                     entry = schedule.entries.get(before.payment.payment_id)
                     is_known = is_accepted and entry is not None and entry.standing is before
                     schedule.update(after if is_known else outgoing.standing_of(self._store, before.payment), now_ns)
@@ -294,6 +294,7 @@ class OutgoingEngine:
         is_usual = not (stopped or has_repeat or any(map(store.pending_end, [one.reference for one in payments])))
         if is_usual and await self._advance(steps := [(one, sending(one)) for one in unsent]):
             return [after for _, after in steps]
+        self.schedule.take_again(payments)  # Otherwise they would make a concurrent claim's batch fail too.
         written, _ = await self._write(_CONNECTOR, payments, intend)
         return [one for one in intended if one.payment.payment_id in written]
 
@@ -361,11 +362,15 @@ class OutgoingEngine:
             payment, is_open = before.payment, before.may_have_left and before.is_reserved and not before.needs_booking
             if not is_open or len(own) > 1 or (restore and payment.kind == PaymentKind.SEND_TO_WALLET):
                 continue
+            if self._store.pending_end(payment.reference):  # The schedule has not seen the reservation's end.
+                continue
             if (progress := outgoing.after_report(payment, before.progress, own[0])) != before.progress:
                 steps.append((before, outgoing.advanced(before, progress)))
             elif 0 < before.version == PROGRESS.version(self._store, payment.key):
                 done.add(payment.payment_id)
-        return done | {one.payment.payment_id for one, _ in steps} if await self._advance(steps) else done
+        if await self._advance(steps):
+            done.update(one.payment.payment_id for one, _ in steps)
+        return done
 
     async def _record_singly(self, reported: dict[int, tuple[Outgoing, list[pb.Report]]]) -> None:
         with_booking = self._store.rules >= ATOMIC_GROUPS
@@ -433,7 +438,7 @@ class OutgoingEngine:
             payment = payment or outgoing.find_refunded(self._view, one.partner, reference)
             if (payment := payment or self._sent_payment(one.partner, one.payment_id)) is not None:
                 standing = self._standing(payment)
-                # After a delivery, the same callback would find no payment.
+                # A callback that only confirms a delivery needs no query once that delivery has been reported.
                 is_optional = not (one.denies_delivery or one.payment_id or standing.progress.is_final)
                 self.schedule.request_query(standing, now_ns, is_optional=is_optional)
                 count += 1

@@ -109,6 +109,11 @@ class OutgoingSchedule:
         queue = self._sends.get(partner, OrderedDict())
         return [queue.popitem(last=False)[1].standing for _ in range(min(count, len(queue)))]
 
+    def take_again(self, payments: Iterable[Outgoing]) -> None:
+        """Remove payments that `update` has returned to the queue, because their claim makes another attempt."""
+        for one in payments:
+            self._sends[one.partner].pop(one.payment_id, None)
+
     def lease_queries(self, partner: str, count: int, now_ns: int) -> list[Standing]:
         heap, leased = self._queries.get(partner, []), list[Standing]()
         while heap and heap[0][0] <= now_ns and len(leased) < count:

@@ -115,3 +115,20 @@ async def test_callback_during_a_query_that_finds_a_delivery_causes_another_only
     await exchange.call("RequestQueries", queries=queries)
     await exchange.report(1, pb.OUTCOME_SETTLED)
     assert len(await exchange.claim()) == any(denials)
+
+
+async def test_refused_batch_of_claims_keeps_its_payments_from_other_claims(node, exchange, monkeypatch):
+    for number in (2, 3):
+        await exchange.buy(number)
+    admission, schedule, queued = exchange.leader.admission, exchange.engine.schedule, []
+    submit = admission.submit
+
+    async def refusing_batches(**submission):
+        if (put := submission["commands"][0].put_documents).kind:
+            put.replaces_versions[0] += 1
+        queued.append(schedule.take_sends("alpha", 2))
+        return await submit(**submission)
+
+    monkeypatch.setattr(admission, "submit", refusing_batches)
+    assert await exchange.claim() == [(2, pb.ACTION_SEND), (3, pb.ACTION_SEND)]
+    assert queued == [[], []]
