@@ -75,7 +75,7 @@ class DeliveryDraft(Transaction):
 
     def add(self, outbox: Outbox, delivery: pb.Delivery, attempt: pb.Attempt | None = None) -> None:
         """Number and store a delivery, and queue it unless it already has a state or its first attempt ends it."""
-        if not delivery.event.HasField("operation"):
+        if not delivery.event.HasField("operation"):  # An operation's event has no name to remove.
             remove_payer_name(self._store, delivery)
         outbox.deliveries = delivery.number = outbox.deliveries + 1
         outbox.queue_time_ns = delivery.queue_time_ns = max(outbox.queue_time_ns, delivery.queue_time_ns or self.now_ns)

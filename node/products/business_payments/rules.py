@@ -221,10 +221,12 @@ class OperationPayer:
         return None
 
     def complete(self, operation: Operation, posted: Posted) -> bool:
-        """Do what `settle` does for a payment that was posted at once. Return False if `settle` must decide."""
+        """Do what `settle` does for a payment that needed no reservation. Return False if `settle` must decide."""
         balance_minor, transaction = posted.available_minor.get(operation.account_number), operation.transaction
         if balance_minor is None or posted.content_hash != content_hash_of(operation):
             return False
+        transaction.fee_minor = transaction.payee_fee_minor = 0
+        transaction.ClearField("taxes")
         transaction.MergeFrom(posted.result)
         operation.state = STATE_COMPLETED
         if self._may_read_balance(operation):

@@ -81,7 +81,7 @@ def _of_operation(
 
 
 def open_orders(view: LedgerView, payments: Sequence[Payment]) -> dict[int, Order]:
-    """Return what `pay` does for the payments that match an open API request of a till or a paybill, by index."""
+    """Return by index the orders that `pay` would build for approvals of merchants' open API requests."""
     requests, now_ns, found = PayRequests(view), view.time_ns(), {}
     callers = [view.parties.caller(view.tariffs.ledger_of(one.currency), (), one, 0) for one in payments]
     ids = [

@@ -1,6 +1,6 @@
-"""Reads the payments of many operations at once, from the columns of their log entries.
+"""Reads the payments of many operations together, from the columns of their log entries.
 
-It covers only payments that were posted at once within one ledger. `Transactions.settle` handles any payment.
+It covers only payments that needed no reservation, within one ledger. `Transactions.settle` handles any payment.
 """
 
 from __future__ import annotations

@@ -307,7 +307,8 @@ class PaymentPipeline:
                 await self._admission.submit(wait_s=None, term=term)  # An empty entry, applied after the revocation.
             revoked, watch = watch.accounts, self._admission.revocations.watch()
             for one in batch:
-                if one.lock_account in revoked or one.claim:  # Only the staged path validates a payment again.
+                # Only the staged path validates a payment again. A stored order may have expired during the wait.
+                if one.lock_account in revoked or one.claim:
                     (one.source, one.pin), one.row = one.order_and_pin(), -1
 
     async def _ask_payee(self, payment: QueuedPayment) -> None:
