@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import socket
 from collections.abc import Callable
-from typing import Any
+from typing import Any, cast
 
 import uvloop
 
@@ -40,5 +40,5 @@ class ServingLoop(uvloop.Loop):
             with contextlib.suppress(OSError):  # a failed TLS handshake has already closed the connection
                 await self.connect_accepted_socket(protocol_factory, connection, **tls)
 
-        server: asyncio.Server = await super().create_server(on_accepted, *address, **options)
+        server = cast("asyncio.Server", await super().create_server(on_accepted, *address, **options))
         return server

@@ -106,7 +106,7 @@ class Transaction:
             command.request_id = next(ids)
             commands.append(command)
         if self.many is not None:
-            if self._store.rules < ATOMIC_GROUPS:  # The command would stop a node of an earlier release.
+            if self._store.rules_at(sys.maxsize) < ATOMIC_GROUPS:  # The command would stop an older node.
                 raise ValueError(f"a write of many records needs rules version {ATOMIC_GROUPS}")
             self.many.request_id = next(ids)
             commands.append(self.many)
