@@ -51,7 +51,7 @@ class TimedHttpProtocol(HttpToolsProtocol):
 
     uvicorn also waits indefinitely for an incomplete request, and for a client that does not read its response. This
     class gives such a client a fixed time, which further bytes do not extend. At the connection limit, it closes the
-    connection that has been idle for longest to admit a new one.
+    connection that has been idle for longest to admit a new one, unless its first request waits to be read.
     """
 
     def __init__(self, *args: Any, request_s: float, silent: dict[TimedHttpProtocol, None], **more: Any) -> None:
@@ -73,11 +73,12 @@ class TimedHttpProtocol(HttpToolsProtocol):
     def _make_room(self) -> None:
         while self.limit_concurrency is not None and len(self.connections) >= self.limit_concurrency:
             longest = next(iter(self._silent))
-            if longest is self or longest._has_unread_request():
+            if longest is self:
                 break
             del self._silent[longest]
-            self.connections.discard(longest)
-            longest.transport.abort()
+            if not longest._has_unread_request():
+                self.connections.discard(longest)
+                longest.transport.abort()
 
     def _has_unread_request(self) -> bool:
         """Return whether the first request has arrived, but is still unread, as happens in a burst of connections."""
@@ -93,6 +94,8 @@ class TimedHttpProtocol(HttpToolsProtocol):
         self._cancel_timeout()
 
     def data_received(self, data: bytes) -> None:
+        if self.cycle is None:  # `_make_room` may have spared this connection, and its request may be incomplete.
+            self._silent.setdefault(self)
         super().data_received(data)
         self._head_bytes = self._head_bytes + len(data) if self._is_head_open() else 0
         if self._head_bytes > HEAD_BYTES_MAX:

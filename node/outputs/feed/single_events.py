@@ -72,6 +72,7 @@ def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView, *, all_b
 def _of_commands(opened: OpenBatch, store: LedgerStore, view: LedgerView, all_brief: bool) -> Iterator[Notice]:
     position, section = opened.batch.position, raft_pb2.Commands.FromString(opened.entry.commands)
     commands = [(one, kind) for one in section.commands[:] if not (kind := one.put_document.kind) or kind in _RANKS]
+    # A write of many records has no notification, and must not count as an account's command.
     commands = [(one, kind) for one, kind in commands if kind or not one.HasField("put_documents")]
     if all_brief and not section.audit and all(kind and _NOTIFICATIONS[kind].is_optional for _, kind in commands):
         return  # Optional notifications are skipped only if the entry has no others, whose offsets would shift.

@@ -226,7 +226,7 @@ class OperationPayer:
         if balance_minor is None or posted.content_hash != content_hash_of(operation):
             return False
         transaction.fee_minor = transaction.payee_fee_minor = 0
-        transaction.ClearField("taxes")
+        del transaction.taxes[:], transaction.payee_taxes[:]
         transaction.MergeFrom(posted.result)
         operation.state = STATE_COMPLETED
         if self._may_read_balance(operation):

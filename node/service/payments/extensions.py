@@ -41,8 +41,8 @@ class StoredOrders:
     """An `OrderMaker` whose payments approve stored orders, and keep the fast path.
 
     `open_orders` returns by index the orders of those payments that have no refusal and would pass their `recheck`.
-    Each must be signed by its payer, and have a claim and a `Posting` with only `first_id`. The fast path ignores
-    `promise`, `signing.refusal` and `signing.if_right`.
+    Each must be signed by its payer, and have a claim and a `Posting` with only `first_id`. It must leave out orders
+    that depend on `promise`, `signing.refusal` or `signing.if_right`.
     """
 
     make_order: OrderMaker

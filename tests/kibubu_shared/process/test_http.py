@@ -127,19 +127,20 @@ def test_the_longest_silent_makes_room(server: int) -> None:
         assert silent[0].recv(1) == b""
 
 
-def test_each_request_of_a_burst_beyond_the_limit_gets_a_response(server: int) -> None:
-    """A reset would leave the caller without the request's outcome."""
+@pytest.mark.parametrize(("requests", "statuses"), [(30, {b"200", b"503"}), (3, {b"200"})])
+def test_each_request_of_a_burst_beyond_the_limit_gets_a_response(server: int, requests, statuses) -> None:
+    """A reset would leave the caller without the request's outcome. The burst's idle connections make room."""
     with contextlib.ExitStack() as stack:
         (first := stack.enter_context(connected(server))).sendall(b"GET /?pid HTTP/1.1\r\n\r\n")
         os.kill(pid := int(first.recv(65_536).split()[-1]), signal.SIGSTOP)
         try:
             os.waitpid(pid, os.WUNTRACED)
-            callers = [stack.enter_context(connected(server)) for _ in range(30)]
+            callers = [stack.enter_context(connected(server)) for _ in range(30)][:requests]
             for caller in callers:
                 caller.sendall(ask(3))
         finally:
             os.kill(pid, signal.SIGCONT)
-        assert {caller.recv(12) for caller in callers} <= {b"HTTP/1.1 200", b"HTTP/1.1 503"}
+        assert {caller.recv(12)[-3:] for caller in callers} <= statuses
 
 
 class Line:

@@ -294,7 +294,7 @@ class OutgoingEngine:
         is_usual = not (stopped or has_repeat or any(map(store.pending_end, [one.reference for one in payments])))
         if is_usual and await self._advance(steps := [(one, sending(one)) for one in unsent]):
             return [after for _, after in steps]
-        self.schedule.take_again(payments)  # Otherwise they would make a concurrent claim's batch fail too.
+        self.schedule.take_again(payments)  # A refused batch has queued them, but no other claim may take them.
         written, _ = await self._write(_CONNECTOR, payments, intend)
         return [one for one in intended if one.payment.payment_id in written]
 
