@@ -79,7 +79,7 @@ class PayRequestsServicer(Servicer, payments_pb2_grpc.PayRequestsServiceServicer
             new.ask_time_ns, new.expire_time_ns, new.number = before.ask_time_ns, before.expire_time_ns, before.number
             if before != new:
                 return _response(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
-            state, is_open = self._requests.state(before), pb.PAY_REQUEST_STATE_OPEN
+            state, is_open = await self._state(before), pb.PAY_REQUEST_STATE_OPEN
             if state != is_open or before in self._requests.open_of(account):
                 return _response(PaymentStatus.OK, before, state=state, duplicate=True)
         if obstacle := self._obstacle(new, account):
@@ -116,14 +116,26 @@ class PayRequestsServicer(Servicer, payments_pb2_grpc.PayRequestsServiceServicer
         account = self._view.parties.customer(found.currency, request.payer_msisdn) if found is not None else 0
         if found is None or account != self._requests.account_of(found):
             return _response(PaymentStatus.REQUEST_NOT_FOUND)
-        state = self._requests.state(found)
-        problem = records.PROBLEMS.get(state)
-        if problem is not None and problem is not PaymentStatus.REQUEST_WAS_DECLINED:
-            return _response(problem, found, state=state)
-        (outcome,) = (await self._admission.submit(commands=[self._requests.decline(found)])).commands
+        state = await self._state(found)
+        if state not in (pb.PAY_REQUEST_STATE_OPEN, pb.PAY_REQUEST_STATE_DECLINED):
+            return _response(records.PROBLEMS[state], found, state=state)
+        # A repeated decline revokes nothing, because it could otherwise restart a micro-batch without end.
+        payers = {account} if state == pb.PAY_REQUEST_STATE_OPEN else set()
+        (outcome,) = (await self._admission.submit(commands=[self._requests.decline(found)], revokes=payers)).commands
         self._pipeline.claims.on_decided(int.from_bytes(found.pay_request_id, "big"))
-        state = pb.PAY_REQUEST_STATE_DECLINED
-        return _response(PaymentStatus.OK, found, state=state, position=outcome.position)
+        state = self._requests.state(found)  # An approval may precede the decline in the log.
+        status = PaymentStatus.OK if state == pb.PAY_REQUEST_STATE_DECLINED else records.PROBLEMS[state]
+        return _response(status, found, state=state, position=outcome.position)
+
+    async def _state(self, request: pb.PayRequest) -> pb.PayRequestState.ValueType:
+        """Return the request's state, which is "declined" or "expired" only if no approval can still be posted."""
+        state = self._requests.state(request)
+        if state not in (pb.PAY_REQUEST_STATE_DECLINED, pb.PAY_REQUEST_STATE_EXPIRED):
+            return state
+        if await self._pipeline.wait_for_validated(self._requests.account_of(request)):
+            await self._barrier()  # If this node has lost the lead, its successor may commit the approval.
+            return self._requests.state(request)
+        return state
 
     def _declined(self, request: pb.DeclinePayRequestRequest) -> pb.PayRequest | None:
         if not request.number:
@@ -136,7 +148,7 @@ class PayRequestsServicer(Servicer, payments_pb2_grpc.PayRequestsServiceServicer
         await self._barrier()
         if (found := self._requests.find(request.pay_request_id)) is None:
             return _response(PaymentStatus.REQUEST_NOT_FOUND)
-        return _response(PaymentStatus.OK, found, state=self._requests.state(found))
+        return _response(PaymentStatus.OK, found, state=await self._state(found))
 
     async def ListWaiting(self, request: pb.ListWaitingRequest, context: Any) -> pb.ListWaitingResponse:
         """List the payment requests and reversals that await the customer. It needs no PIN, as an SMS reports each."""

@@ -89,12 +89,20 @@ class PaymentPipeline:
         self.claims = self._queue.claims
         self._other_pins: dict[int, list[tuple[Order, str, Listener, int]]] = {}  # Retries of undecided IDs.
         self._pacer = Pacer(lambda: len(self._queue.ready) + len(self._inbox), self._start_batch)
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._batches: set[asyncio.Task[None]] = set()
+        self._payee_checks: set[asyncio.Task[None]] = set()
 
     @property
     def queue_length(self) -> int:
         """The number of accepted payments and balance checks that have no outcome yet."""
         return len(self._queue.by_id) + len(self._inbox)
+
+    async def wait_for_validated(self, account: int) -> bool:
+        """Wait for any payment that this account has signed and that is past validation. Return whether it waited."""
+        if not (self._batches and self._queue.is_locked(account)):
+            return False
+        await asyncio.wait(self._batches)
+        return True
 
     async def decide(self, order: Order, pin: str, origins: Origins | None = None) -> payments_pb2.Outcome:
         """Return the outcome of one payment or balance check. Raises a ServiceError if it has no outcome."""
@@ -138,7 +146,7 @@ class PaymentPipeline:
             else:
                 call.put(index, _SKIPPED)
         if batch:
-            self._start(self._run_batch(batch, Watch(set()), self._pacer.wake))
+            self._start(self._run_batch(batch, Watch(set()), self._pacer.wake), self._batches)
         replies = dict(zip(ids, await call.replies(), strict=True))
         items = iter(response_of([one for one in replies.values() if isinstance(one, bytes)]).items)
         return {
@@ -225,7 +233,7 @@ class PaymentPipeline:
         if requests:
             self._add_requests(requests, callers, batch)
         if batch:
-            self._start(self._run_batch(batch, watch, self._pacer.ended))
+            self._start(self._run_batch(batch, watch, self._pacer.ended), self._batches)
         return bool(batch)
 
     def _add_requests(
@@ -273,10 +281,10 @@ class PaymentPipeline:
             self._failure(error)
             call.fail(error)
 
-    def _start(self, work: Coroutine[None, None, None]) -> None:
+    def _start(self, work: Coroutine[None, None, None], tasks: set[asyncio.Task[None]]) -> None:
         task = self._loop.create_task(work)
-        self._tasks.add(task)  # The event loop keeps only weak references to tasks.
-        task.add_done_callback(self._tasks.discard)
+        tasks.add(task)  # The event loop keeps only weak references to tasks.
+        task.add_done_callback(tasks.discard)
 
     async def _run_batch(self, batch: list[QueuedPayment], watch: Watch, ended: Callable[[], None]) -> None:
         replies: Sequence[Reply | None] = [UnknownOutcomeError(_INTERNAL)] * len(batch)
@@ -290,7 +298,7 @@ class PaymentPipeline:
             for payment, reply in zip(batch, replies, strict=True):
                 unlock(payment.lock_account)
                 if reply is None:
-                    self._start(self._ask_payee(payment))
+                    self._start(self._ask_payee(payment), self._payee_checks)
                 else:
                     finish(payment, reply)
             ended()

@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Set
 from dataclasses import dataclass
 from itertools import chain, product
 
@@ -79,7 +79,7 @@ class _Item(Submission):
     new_keys: Sequence[NewKey] = ()
     groups: Sequence[tuple[int, int]] = ()
     rewrapped_keys: Sequence[tuple[bytes, bytes]] = ()
-    revokes: bool = False  # see revocations.py
+    revokes: Set[int] = frozenset()  # accounts; see revocations.py
 
     @property
     def scoring(self) -> tuple[bool, int, int] | None:
@@ -137,7 +137,7 @@ class Admission:
         self._round_s = 0.0  # the average time from proposing an entry to applying it
         self._callers: deque[int] = deque([0], CROWD_ENTRIES)  # the number of active callers at each recent entry
         self._audit = AuditWriter(lambda: self.ready_term)
-        self.revocations = Revocations(self.unapplied_commands)
+        self.revocations = Revocations(lambda: [one.revokes for one in chain(*self._proposed.values(), self._waiting)])
         self.on_applied: Callable[[], None] = lambda: None  # called after each entry proposed here has been applied
 
     @property
@@ -182,6 +182,7 @@ class Admission:
         transfers: bytes = b"",
         groups: Sequence[tuple[int, int]] = (),
         rewrapped_keys: Sequence[tuple[bytes, bytes]] = (),
+        revokes: Set[int] = frozenset(),
         scored: bool = False,
         model_version: int = 0,
         thresholds_version: int = 0,
@@ -193,7 +194,8 @@ class Admission:
         With `wait_s` None, this waits until Raft reports an outcome. `scored` means that the leader scored the
         transfers with this model and thresholds version. If `term` is given, the submission is proposed only while
         `ready_term` equals it. `groups` divides the submission into atomic groups, each with that number of commands
-        and of transfers. `rewrapped_keys` replace stored customer keys, and must come with a command.
+        and of transfers. `rewrapped_keys` replace stored customer keys, and must come with a command. `revokes` names
+        accounts whose payments must be validated again after the commands, unless they are already submitted.
 
         Raises NotAppliedError, QueueFullError or UnknownOutcomeError, or InvalidRequestError if the commands are too
         large for one entry.
@@ -229,7 +231,8 @@ class Admission:
             raise self._metrics.queue_full("commands", "the queue of this node is full; nothing was applied")
         self._queued_transfers += n_transfers
         self._queued_commands += n_commands
-        item.revokes = n_commands > 0 and self.revocations.note(commands)
+        if n_commands:
+            item.revokes = self.revocations.note(commands, revokes)
         self._waiting.append(item)
         self._wake()
         if wait_s is None:

@@ -3,12 +3,13 @@
 These are a block, a new PIN, a SIM swap, a removed phone number and a changed API key. Only the leader checks for them,
 before a payment is scored; the ledger's kernel does not. A micro-batch therefore watches for such commands until it is
 proposed, and is decided again if one would precede it in the log. A freeze counts too: the kernel lets any reversal
-leave a frozen account, but its holder may not sign one.
+leave a frozen account, but its holder may not sign one. So does a declined request to pay, whose command names no
+account, so its submitter names the payer.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Set
 from weakref import WeakSet
 
 from kibubu.raft.v1 import raft_pb2
@@ -43,26 +44,27 @@ class Watch:
 class Revocations:
     """Reports revoking commands to every active `Watch`. Use it only on the service's event loop.
 
-    `unapplied` returns the commands that are queued or proposed.
+    `unapplied` returns the accounts that each queued or proposed submission revokes.
     """
 
-    def __init__(self, unapplied: Callable[[], Iterable[raft_pb2.Command]]) -> None:
+    def __init__(self, unapplied: Callable[[], Iterable[Set[int]]]) -> None:
         self._unapplied = unapplied
         self._may_be_unapplied = False
         self._watches: WeakSet[Watch] = WeakSet()
 
-    def note(self, commands: Iterable[raft_pb2.Command]) -> bool:
-        """Add the accounts that these submitted commands revoke to every watch. Return True if there are any."""
+    def note(self, commands: Iterable[raft_pb2.Command], named: Set[int]) -> Set[int]:
+        """Add the accounts that these submitted commands revoke, and the named ones, to every watch. Return them."""
         accounts = accounts_revoked_by(commands)
+        accounts |= named
         if accounts:
             self._may_be_unapplied = True
             for watch in self._watches:
                 watch.accounts |= accounts
-        return bool(accounts)
+        return accounts
 
     def watch(self) -> Watch:
         """Begin a watch, which lasts as long as the caller keeps it. Call this before reading the accounts."""
-        watch = Watch(accounts_revoked_by(self._unapplied()) if self._may_be_unapplied else set())
+        watch = Watch(set[int]().union(*self._unapplied()) if self._may_be_unapplied else set())
         self._may_be_unapplied = bool(watch.accounts)
         self._watches.add(watch)
         return watch
