@@ -12,6 +12,7 @@ from kibubu.rails.v1 import rails_pb2
 from node.ledger import ruleset
 from node.ledger.columns import AccountKind
 from node.ledger.history import BrokenHistoryError
+from node.products.rails.jobs import engine
 from node.products.rails.product import PRODUCT
 from node.products.rails.records import outgoing
 from node.products.savings import jobs
@@ -197,6 +198,41 @@ async def test_unreadable_partner_payment_delays_no_other(node, monkeypatch, clo
     unreadable.clear()
     clock.now += SET_ASIDE_S
     assert await exchange.claim() == [(1, SEND)]
+
+
+async def test_partner_payment_whose_intent_fails_is_set_aside_and_later_sent_once(node, monkeypatch, clock):
+    def advanced(standing, progress, advance=outgoing.advanced):
+        if standing.payment.payment_id in faulty:
+            raise ValueError
+        return advance(standing, progress)
+
+    exchange, faulty = Exchange(node), {2}
+    monkeypatch.setattr(outgoing, "advanced", advanced)
+    for number in (1, 2, 3):
+        await exchange.buy(number)
+    assert await exchange.claim() == [(1, SEND), (3, SEND)]
+    assert exchange.leader.view.cached(Jobs)["partner-payments"].described().set_aside == [f"payment {2:032x}"]
+    faulty.clear()
+    assert await exchange.claim() == []
+    clock.now += SET_ASIDE_S
+    assert [await exchange.claim(), await exchange.claim()] == [[(2, SEND)], []]
+
+
+@pytest.mark.parametrize("is_logged", [False, True])
+async def test_failed_batch_of_intents_is_sent_once_unless_it_was_logged(node, monkeypatch, clock, is_logged):
+    async def fail_once(*arguments, submit=engine.submit_each, **options):
+        monkeypatch.setattr(engine, "submit_each", submit)
+        if is_logged:
+            await submit(*arguments, **options)
+        raise ValueError
+
+    exchange = Exchange(node)
+    for number in (1, 2):
+        await exchange.buy(number)
+    monkeypatch.setattr(engine, "submit_each", fail_once)
+    claims = await asyncio.gather(exchange.claim(), exchange.claim())
+    clock.now += SET_ASIDE_S
+    assert sorted([*claims[0], *claims[1], *await exchange.claim()]) == ([] if is_logged else [(1, SEND), (2, SEND)])
 
 
 async def test_paused_partner_payments_are_not_sent_but_answers_are_booked(node):

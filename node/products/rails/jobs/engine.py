@@ -160,9 +160,12 @@ class OutgoingEngine:
                     if payment.payment_id in self._doubts:
                         self.schedule.request_query(standing, now_ns, self._doubts.pop(payment.payment_id))
             except Exception as error:
-                self._job.set_aside(f"payment {one if isinstance(one, int) else one.payment_id:032x}", error)
-                self._retry_at = self._retry_at if self._unread else sources.monotonic() + SET_ASIDE_S
-                self._unread.append(one)
+                self._set_aside(one, error)
+
+    def _set_aside(self, payment: _Pending, error: Exception) -> None:
+        self._retry_at = self._retry_at if self._unread else sources.monotonic() + SET_ASIDE_S
+        self._unread.append(payment)
+        self._job.set_aside(f"payment {payment if isinstance(payment, int) else payment.payment_id:032x}", error)
 
     def _note_commands(self, commands: bytes) -> None:
         """Note the payments that staff or a fraud report have decided. The queue can be too long to read again."""
@@ -256,7 +259,7 @@ class OutgoingEngine:
         if self._store.generation.position:
             senders = [one for one in senders if not self._awaits_statement(one.partner)]
         unsent = [one for each in senders for one in self.schedule.take_sends(each.partner, each.sends_max)]
-        sends = await self._intend(unsent)
+        sends = await self._intend_or_set_aside(unsent)
 
         def withdraw(transaction: Transaction, payment: Outgoing) -> None:
             if not (progress := transaction.read_or_empty(PROGRESS, payment.key)).is_final:
@@ -270,6 +273,30 @@ class OutgoingEngine:
         now_ns = self._view.time_ns()
         queries = [one for c in capacities for one in self.schedule.lease_queries(c.partner, c.queries_max, now_ns)]
         return sends, queries
+
+    async def _intend_or_set_aside(self, unsent: Sequence[Standing]) -> list[Standing]:
+        """Call `_intend`. After an unexpected error, try each payment alone and set aside those that fail.
+
+        A second attempt cannot send a payment twice, because the ledger accepts only one intent.
+        """
+        try:
+            return await self._intend(unsent)
+        except ServiceError:  # The failed write has returned the unsent payments to the queue.
+            raise
+        except Exception as error:
+            self._job.count_failure(error)
+            _log.warning("outgoing payments could not be claimed, and are retried singly: %s", type(error).__name__)
+
+        async def alone(one: Standing) -> list[Standing]:
+            try:
+                with suppress(ServiceError):  # Raising it would lose the claims of the other payments.
+                    return await self._intend([one])
+            except Exception as error:
+                self.schedule.take_again([one.payment])
+                self._set_aside(one.payment.payment_id, error)
+            return []
+
+        return [one for sends in await _shielded(asyncio.gather(*map(alone, unsent))) for one in sends]
 
     async def _intend(self, unsent: Sequence[Standing]) -> list[Standing]:
         """Write the intents to send, and return the payments for which the ledger accepted one."""
