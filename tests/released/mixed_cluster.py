@@ -1,5 +1,6 @@
 """A local cluster that release 0.3.0 has created, and whose processes can each run that release or this checkout."""
 
+import re
 import shutil
 import subprocess
 import time
@@ -15,7 +16,7 @@ from cluster.packages import TEST_CACHE
 from kibubu_client.country_clock import clock_of
 from kibubu_client.proxies import open_cluster_url
 from kibubu_shared.admin.calls import operator_caller
-from kibubu_shared.admin.layout import CURRENCY, NODE_IDS, PROJECT_ROOT, Launch, Layout, free_port_base
+from kibubu_shared.admin.layout import CURRENCY, FRAUD, NODE_IDS, PROJECT_ROOT, Launch, Layout, free_port_base
 from kibubu_shared.admin.nodes import processes, services
 from kibubu_shared.admin.nodes.health import find_leader, listens
 from kibubu_shared.admin.nodes.services import process_environment, start_service
@@ -25,6 +26,23 @@ from tests.simulation.platform import planted
 RELEASE = "6e0427da"
 WAIT_S_MAX = 60
 _HOUR_NS = 3_600 * 10**9
+_ERROR = re.compile(r"^\S+ \S+ (?:ERROR|CRITICAL) .*|^Traceback.*", re.MULTILINE)
+_CANCELLED_STREAM = re.compile(
+    r"^\S+ \S+ ERROR grpc\._cython\.cygrpc Exception not handled by _handle_exceptions in servicer method "
+    r"\[/kibubu\.fraud\.v1\.FraudService/ScoreStream\] error=CancelledError < \S+ \S+\._schedule_rpc_coro\n"
+    r"Traceback .*\n  File .*\._schedule_rpc_coro\nasyncio\.exceptions\.CancelledError\n",
+    re.MULTILINE,
+)
+
+
+def errors_in(log, sidecar_stop=(0, 0)):
+    """Return a log's errors. `sidecar_stop` is the range that the release's fraud sidecar wrote while it stopped.
+
+    That sidecar ends its event loop without waiting for the nodes' streams. gRPC logs each stream that the loop then
+    cancels, which is harmless and is left out.
+    """
+    start, end = sidecar_stop
+    return _ERROR.findall(log[:start] + _CANCELLED_STREAM.sub("", log[start:end]) + log[end:])
 
 
 def _release_sources():
@@ -53,7 +71,7 @@ class MixedCluster:
                 ("env", "-C", str(root), *prefix), self._shim.environment() | variables | {"PYTHONPATH": path}
             )
 
-        self.has_old_nodes = True
+        self.has_old_nodes, self._sidecar_stop = True, (0, 0)
         names = (*plain.services, "connectors")
         self._release = launch(sources, KIBUBU_CACHE=str(TEST_CACHE / f"kernels-of-{RELEASE}"))
         self.old = replace(plain, launches=dict.fromkeys(names, self._release))
@@ -87,10 +105,19 @@ class MixedCluster:
         services.rolling_restart(layout, self.caller, nodes, print)
 
     def restart(self, layout, name):
+        is_old_sidecar, start = name == FRAUD and name in self.running_release(), len(self._log(FRAUD))
         processes.stop(layout.pid_file(name))
+        if is_old_sidecar:
+            self._sidecar_stop = start, len(self._log(FRAUD))
         start_service(layout, name)
         assert wait_for(lambda: all(map(listens, layout.addresses(name))), WAIT_S_MAX), f"{name} does not start"
         print(f"restarted {name}")
+
+    def _log(self, name):
+        return self.new.log_file(name).read_text()
+
+    def errors(self, name):
+        return errors_in(self._log(name), self._sidecar_stop if name == FRAUD else (0, 0))
 
     def hand_lead_to(self, node):
         if (leader := find_leader(self.caller, self.new)) != node:

@@ -4,7 +4,6 @@ import asyncio
 import itertools
 import math
 import os
-import re
 import socket
 import tomllib
 from collections import Counter, defaultdict
@@ -55,7 +54,6 @@ pytestmark = [
 ]  # fmt: skip
 CUSTOMERS, CALLERS, MIX_PER_S, OTHERS_PER_S, STEADY_S = 400, 64, 20, 2, 3
 SERVICES = (FRAUD, EDGE, SMS, REVIEW, API, CONNECTORS)
-_ERROR = re.compile(r"^\S+ \S+ (?:ERROR|CRITICAL) .*|^Traceback.*", re.MULTILINE)
 
 
 class Traffic(Wallets):
@@ -266,7 +264,7 @@ async def run(cluster, monkeypatch):
         await items.repay("defaulter")
         await items.withdraw_savings()
     check_books(layout, caller, print)
-    assert not [line for name in (*NODE_IDS, *SERVICES) for line in _ERROR.findall(layout.log_file(name).read_text())]
+    assert not [line for name in (*NODE_IDS, *SERVICES) for line in cluster.errors(name)]
     print(f"{traffic.paid} payments in all")
 
 
