@@ -21,7 +21,9 @@ from node.ledger.columns import AccountKind, Column
 from node.ledger.compiled import cache
 from node.ledger.entry import encode_entry
 from node.ledger.history import Int64s
+from node.ledger.layout import PENDING_FIELDS
 from node.ledger.overlay import FIELDS
+from node.ledger.pending import PendingTransfers
 from node.ledger.records import PAYMENT, TRANSFER, Records, TransferFlag
 from node.ledger.rules import mark_sides
 from node.ledger.scoring import payments_of, words_of, write_decisions
@@ -163,9 +165,8 @@ def _grow() -> None:
     table.find(1, 0)
     table.find_ids(stored, references)
     table.find_ids(stored.copy(), references)
-    tables.copy_pending(ids, ids, ids, ids, 1)
+    PendingTransfers().add((1, 0), np.ones(PENDING_FIELDS, np.int64))
     tables.find_pending(ids, ids, 0, 0)
-    tables.insert_pending(ids, ids, 0, 0)
     mark_sides(ids, np.zeros(0, np.int32), stored[:0], references)
     id_kernels.count_up_to(ids, 0, 0)
     id_kernels.merge_two(ids, references, ids + 1, references)

@@ -42,14 +42,14 @@ _ALL = slice(None)
 _IN_BRIEF = {column: which for which, column in enumerate(row_kernels.BRIEF)}
 
 
-def reserved_memory(shape: tuple[int, ...], dtype: Any) -> npt.NDArray[Any]:
+def reserved_memory(shape: tuple[int, ...], dtype: Any, *, huge_pages: bool = True) -> npt.NDArray[Any]:
     """Return a zeroed, lazily allocated array. If the system refuses the size, halve the rows until it accepts.
 
     A table in such an array never moves and is never copied. It uses huge pages where the system offers them, because
     random access to millions of rows would otherwise miss the TLB. The first rows use ordinary pages, so that a small
-    ledger does not wait for megabytes to be zeroed at every start.
+    ledger does not wait for megabytes to be zeroed at every start. Turn `huge_pages` off for a sparse table.
     """
-    return _mapped_memory(shape, dtype)[1]
+    return _mapped_memory(shape, dtype, huge_pages=huge_pages)[1]
 
 
 def _give_back_memory(memory: mmap.mmap, kept_bytes: int) -> None:
@@ -60,14 +60,16 @@ def _give_back_memory(memory: mmap.mmap, kept_bytes: int) -> None:
             memory.madvise(mmap.MADV_DONTNEED, first)
 
 
-def _mapped_memory(shape: tuple[int, ...], dtype: Any) -> tuple[mmap.mmap, npt.NDArray[Any]]:
+def _mapped_memory(
+    shape: tuple[int, ...], dtype: Any, *, huge_pages: bool = True
+) -> tuple[mmap.mmap, npt.NDArray[Any]]:
     """Return an array like `reserved_memory` does, together with its underlying mapping."""
     rows, *others = shape
     each = int(np.dtype(dtype).itemsize * np.prod(others, dtype=np.int64))
     while rows:
         with contextlib.suppress(OSError):
             memory = mmap.mmap(-1, rows * each, flags=_MAP_FLAGS)
-            if rows * each > _SMALL_PAGES_BYTES:
+            if huge_pages and rows * each > _SMALL_PAGES_BYTES:
                 with contextlib.suppress(OSError):
                     memory.madvise(mmap.MADV_HUGEPAGE, _SMALL_PAGES_BYTES)
             return memory, np.frombuffer(memory, dtype=dtype).reshape(rows, *others)

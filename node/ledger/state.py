@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import heapq
 import struct
 from collections.abc import Callable, Sequence
 
@@ -27,6 +26,8 @@ from node.ledger.history import (
     Int64s,
     Reservation,
 )
+from node.ledger.pending import PendingTransfers
+from node.ledger.pending_kernels import ID_WORDS
 from node.ledger.records import (
     BATCH_TRANSFERS_MAX,
     OFFSET_BITS,
@@ -38,13 +39,12 @@ from node.ledger.records import (
 )
 from node.ledger.rows import RowReader, Rows, RowStore
 from node.ledger.rules import mark_frozen
-from node.ledger.state_digest import StateDigest, digest_in_any_order
-from node.ledger.tables import PENDING_TABLE_MIN, IdTable, copy_pending, find_pending, insert_pending, is_same
+from node.ledger.state_digest import StateDigest
+from node.ledger.tables import IdTable, find_pending, is_same
 from node.ledger.tiers import Tiers
 from node.ledger.usage import BEFORE_FIELDS
 
 CHAIN_START = bytes(32)
-EXPIRIES_MIN = 1_024
 STATE_HASH_EVERY = 1_000  # the state's hash is kept at multiples of this position, on every node
 STATE_HASHES_MAX = 4_096
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
@@ -70,11 +70,7 @@ class LedgerState:
         self.chain_hash = CHAIN_START
         self.commands_hash = CHAIN_START
         self.ids = IdTable()
-        self.pending_keys: Int64s = np.zeros((PENDING_TABLE_MIN, 2), dtype=np.int64)
-        self.pending_rows: Int64s = np.zeros((PENDING_TABLE_MIN, layout.PENDING_FIELDS), dtype=np.int64)
-        self.pending_count = 0  # rows in use, including ended ones
-        self._expiries: list[tuple[int, int, int, int]] = []  # (expires_ns, reference, id low, id high)
-        self._expiries_max = EXPIRIES_MIN
+        self.pending = PendingTransfers()
         self.transfer_counts = kernel.new_counts()
         self.hash_every = STATE_HASH_EVERY
         self.hashes: dict[int, bytes] = {}  # position -> state hash, for the newest STATE_HASHES_MAX
@@ -103,85 +99,38 @@ class LedgerState:
 
     @property
     def next_expiry_ns(self) -> int:
-        return self._expiries[0][0] if self._expiries else 0
+        return self.pending.next_expiry_ns
 
-    def add_pending(self, keys: tuple[int, int], fields: Int64s) -> None:
-        """Insert a pending transfer into the table: one from the checkpoint, or an ended one that is named again."""
-        self._reserve_pending(1)
-        at = insert_pending(self.pending_keys, self.pending_rows, np.int64(keys[0]), np.int64(keys[1]))
-        self.pending_rows[at] = fields
-        self.pending_count += 1
-        if fields[layout.P_STATE] == layout.ACTIVE and fields[layout.P_EXPIRES_NS]:
-            self._remember_expiry(fields, (int(keys[0]), int(keys[1])))
-
-    def _reserve_pending(self, more: int) -> None:
-        """Make room for `more` rows while keeping the table at most half full.
-
-        Rebuilding the table drops ended transfers, which can still be found in the history.
-        """
-        capacity = len(self.pending_rows)
-        if (self.pending_count + more) * 2 <= capacity:
-            return
-        active = int(np.count_nonzero(self.pending_rows[:, layout.P_STATE] == layout.ACTIVE))
-        capacity = PENDING_TABLE_MIN
-        while (active + more) * 4 > capacity:
-            capacity *= 2
-        keys = np.zeros((capacity, 2), dtype=np.int64)
-        rows = np.zeros((capacity, layout.PENDING_FIELDS), dtype=np.int64)
-        self.pending_count = int(copy_pending(self.pending_keys, self.pending_rows, keys, rows, layout.ACTIVE))
-        self.pending_keys, self.pending_rows = keys, rows
-
-    def _remember_expiry(self, fields: Int64s | list[int], keys: tuple[int, int]) -> None:
-        """Add a pending transfer to the expiry heap.
-
-        Posted and voided transfers are purged from the heap once they are the majority, which keeps its size close to
-        the number of active ones. Purging does not affect the order of expiry, which is by time and reference.
-        """
-        if len(self._expiries) >= self._expiries_max:
-            rows = self.pending_rows
-            references = rows[rows[:, layout.P_STATE] == layout.ACTIVE, layout.P_REF]
-            if 2 * len(references) < len(self._expiries):
-                waiting = set(references.tolist())
-                self._expiries = [entry for entry in self._expiries if entry[1] in waiting]
-                heapq.heapify(self._expiries)
-            self._expiries_max = max(EXPIRIES_MIN, 2 * len(self._expiries))
-        heapq.heappush(self._expiries, (int(fields[layout.P_EXPIRES_NS]), int(fields[layout.P_REF]), *keys))
-
-    def _expire(self, timestamp_ns: int) -> dict[int, Reservation]:
-        due = []
-        while self._expiries and self._expiries[0][0] <= timestamp_ns:
-            _, _, lo, hi = heapq.heappop(self._expiries)
-            at = find_pending(self.pending_keys, self.pending_rows, np.int64(lo), np.int64(hi))
-            if at >= 0 and self.pending_rows[at, layout.P_STATE] == layout.ACTIVE:
-                due.append(at)
-        expired: dict[int, Reservation] = {}
-        if due:
-            rows = self.rows
-            rows.hold(self.pending_rows[due][:, [layout.P_DEBIT, layout.P_CREDIT]].flatten())
-            for at in dict.fromkeys(due):
-                row = self.pending_rows[at]
-                kernel.expire_pending(rows.pool, rows.places, row, rows.marks, self._usage[0])
-                expired[int(row[layout.P_REF])] = _reservation(row.tolist())
-        return expired
+    def _begin_pending(self, timestamp_ns: int, transfers: int) -> dict[int, Reservation]:
+        """Expire and return the transfers that have timed out, and leave a pending table row for each new transfer."""
+        pending, rows = self.pending, self.rows
+        if not (due_ns := pending.next_expiry_ns) or due_ns > timestamp_ns:
+            pending.reserve_table(transfers)
+            return {}
+        records = pending.remove_due(timestamp_ns)
+        pending.reserve_table(transfers + len(records))
+        due = records[:, ID_WORDS:]
+        rows.hold(due[:, [layout.P_DEBIT, layout.P_CREDIT]].flatten())
+        for record in records:
+            kernel.expire_pending(rows.pool, rows.places, record[ID_WORDS:], rows.marks, self._usage[0])
+            pending.cache(record)  # The history records the expiry only after this entry.
+        return {row[layout.P_REF]: _reservation(row) for row in due.tolist()}
 
     def _recall_pending(self, words: Int64s, history: History) -> None:
         """Load into the pending table the earlier transfers that this batch's posts and voids name.
 
-        The kernel needs them to report that such a transfer has ended, was refused or was never pending.
+        The kernel also needs the inactive ones, to report that a transfer has ended, was refused or was never pending.
         """
-        ends = (words[:, layout.W_CODE_FLAGS] & _ENDS << 16).nonzero()[0]
-        named = words[ends, 5:7].tolist() if len(ends) else ()
-        absent = [one for one in named if find_pending(self.pending_keys, self.pending_rows, *one) < 0]
-        if not absent:
+        if not (absent := self.pending.cache_named(words)):
             return
         wanted, refs = np.zeros((len(absent), TRANSFER_WORDS), np.int64), np.zeros(len(absent), np.int64)
-        wanted[:, :2] = absent
+        wanted[:, :2] = words[absent, layout.PENDING_LO : layout.PENDING_HI + 1]
         if self.ids.find_ids(wanted, refs):
             history.find_ids(wanted, refs)
         for i in np.flatnonzero(refs):
             lo, hi, reference = wanted[i, 0], wanted[i, 1], int(refs[i])
-            if find_pending(self.pending_keys, self.pending_rows, lo, hi) < 0:
-                self.add_pending((int(lo), int(hi)), self._ended_fields(reference, history))
+            if find_pending(self.pending.table_keys, self.pending.table_rows, lo, hi) < 0:
+                self.pending.cache(np.concatenate((wanted[i, :2], self._ended_fields(reference, history))))
 
     @staticmethod
     def _ended_fields(reference: int, history: History) -> Int64s:
@@ -234,10 +183,7 @@ class LedgerState:
     def _apply_entry(
         self, position: int, timestamp_ns: int, entry: Entry, history: History, facts: Facts
     ) -> AppliedBatch:
-        # Do this first. Rebuilding the pending table drops ended transfers, and the history learns of those that end in
-        # this entry only afterwards. Each transfer adds at most one row.
-        self._reserve_pending(len(entry.transfers))
-        expired = self._expire(timestamp_ns)
+        expired = self._begin_pending(timestamp_ns, len(entry.transfers))
         outcomes = np.zeros((len(entry.transfers), OUTCOME_WORDS), dtype=np.int64)
         batch = AppliedBatch(position, timestamp_ns, b"", outcomes, tuple(expired), b"")
         batch.ended += [(reference, layout.EXPIRED) for reference in expired]
@@ -282,7 +228,7 @@ class LedgerState:
         counts = np.zeros(3, dtype=np.int64)
         ids = (self.ids.slots, self.ids.ids, self.ids.refs, self.ids.top)
         rows, named = self.rows, np.empty(2 * n, dtype=np.int64)
-        kernel.accounts_named(words, self.pending_keys, self.pending_rows, named)
+        kernel.accounts_named(words, self.pending.table_keys, self.pending.table_rows, named)
         rows.hold(named)
         passed, refused = (commands.passed, commands.refused) if commands is not None else ([], [])
         grouped = groups_for_kernel(words, passed, refused) if passed or refused else words
@@ -291,18 +237,18 @@ class LedgerState:
             mark_frozen(rows, history, grouped, frozen)
         kernel.apply_batch(
             rows.pool, rows.places, grouped, scored, outcomes, batch.position, batch.timestamp_ns, ids, refs, same,
-            frozen, self.pending_keys, self.pending_rows, pending_at, rows.marks, seen, counts,
+            frozen, self.pending.table_keys, self.pending.table_rows, pending_at, rows.marks, seen, counts,
             self.tiers.rows_at(batch.timestamp_ns), self._usage,
         )  # fmt: skip
         name_group_refusals(outcomes, refused)
-        self.pending_count += int(counts[2])
         for i, first in firsts.items():
             if int(outcomes[i, 0]) >> 16 & _DUPLICATE:
                 outcomes[i, 0] = (int(first.outcome[0]) & layout.KEPT_IN_RETRY) | _DUPLICATE << 16
                 outcomes[i, 1:5] = first.outcome[1:5]
                 batch.first_timestamps_ns[int(refs[i])] = first.timestamp_ns
         batch.first_seen = seen
-        self._note_pending(batch, words, pending_at)
+        if self.pending.note_batch(words, pending_at, counts.item(2)):
+            self._note_ended(batch, words, pending_at)
         kernel.count_transfers(words, outcomes, self.transfer_counts)
 
     @staticmethod
@@ -322,15 +268,13 @@ class LedgerState:
             same[i] = is_same(first.words.reshape(1, -1), 0, int(first.scored), words, i, scored)
         return same, firsts
 
-    def _note_pending(self, batch: AppliedBatch, words: Int64s, pending_at: Int64s) -> None:
-        if not len(offsets := (pending_at >= 0).nonzero()[0]):
-            return
-        for row, transfer in zip(self.pending_rows[pending_at[offsets]].tolist(), words[offsets].tolist(), strict=True):
-            if transfer[layout.W_CODE_FLAGS] >> 16 & _ENDS:
+    def _note_ended(self, batch: AppliedBatch, words: Int64s, pending_at: Int64s) -> None:
+        offsets = (pending_at >= 0).nonzero()[0]
+        rows = self.pending.table_rows.take(pending_at[offsets], axis=0)
+        for row, code_flags in zip(rows.tolist(), words[:, layout.W_CODE_FLAGS][offsets].tolist(), strict=True):
+            if code_flags >> 16 & _ENDS:
                 batch.ended.append((row[layout.P_REF], row[layout.P_STATE]))
                 batch.released[row[layout.P_REF]] = _reservation(row)
-            elif row[layout.P_EXPIRES_NS]:
-                self._remember_expiry(row, (transfer[0], transfer[1]))
 
     def _keep_hash(self) -> None:
         self.hashes[self.position] = self.state_hash()
@@ -345,11 +289,10 @@ class LedgerState:
         It is equal on all nodes at the same position.
         """
         rows = self.accounts_total + 1
-        active = np.flatnonzero(self.pending_rows[:, layout.P_STATE] == layout.ACTIVE)
         digest = blake3(self.commands_hash)
         digest.update(rows.to_bytes(8, "little"))
         digest.update(self._digest.update())
-        digest.update(digest_in_any_order(self.pending_rows, active))
+        digest.update(self.pending.digest())
         return digest.digest()
 
 

@@ -17,7 +17,6 @@ import numpy as np
 
 from node.ledger.columns import RowMark
 from node.ledger.compiled import inlined, njit
-from node.ledger.history import Int64s
 from node.ledger.prefetch import prefetch_item, prefetch_row
 
 NOT_HASHED = int(RowMark.NOT_HASHED)
@@ -76,15 +75,6 @@ def rehash_rows(pool: Any, marks: Any, owners: Any, first: int, end: int, heads:
     return difference
 
 
-@njit
-def sum_in_any_order(rows: Any, numbers: Any) -> int:
-    """Return the sum of these rows' digests, which depends only on their content and not on their order or index."""
-    total = np.int64(0)
-    for i in range(numbers.shape[0]):
-        total += digest_row(rows[numbers[i]], 0)
-    return total
-
-
 class Hashed(Protocol):
     """The part of the row table (rows.py) that hashing needs. Only rows in the pool can have changed."""
 
@@ -126,7 +116,3 @@ class StateDigest:
             first = min(self._next, self._rows.used)  # rows may have left the pool
             self._next = first + (self._rows.used - first) // positions_left
             self._rows.rehash(first, self._next)
-
-
-def digest_in_any_order(rows: Int64s, numbers: Int64s) -> bytes:
-    return int(sum_in_any_order(rows, numbers)).to_bytes(8, "little", signed=True)

@@ -54,7 +54,7 @@ def _mixed(lo: int, hi: int) -> int:
 
 
 @inlined
-def _slot(lo: int, hi: int, mask: int) -> int:
+def slot_of(lo: int, hi: int, mask: int) -> int:
     return np.int64(_mixed(lo, hi) & np.uint64(0x7FFFFFFFFFFFFFFF)) & mask
 
 
@@ -140,7 +140,7 @@ def _fill_slots(slots: Any, ids: Any, count: int) -> None:
 def find_pending(keys: Any, rows: Any, lo: int, hi: int) -> int:
     """Return the row of a pending transfer's ID, or -1. A row's field 0 is its state, which is 0 in a free row."""
     mask = keys.shape[0] - 1
-    at = _slot(lo, hi, mask)
+    at = slot_of(lo, hi, mask)
     while rows[at, 0] != 0:
         if keys[at, 0] == lo and keys[at, 1] == hi:
             return at
@@ -152,25 +152,12 @@ def find_pending(keys: Any, rows: Any, lo: int, hi: int) -> int:
 def insert_pending(keys: Any, rows: Any, lo: int, hi: int) -> int:
     """Claim and return a free row for an ID that is not in the table. The caller must set the row's state."""
     mask = keys.shape[0] - 1
-    at = _slot(lo, hi, mask)
+    at = slot_of(lo, hi, mask)
     while rows[at, 0] != 0:
         at = (at + 1) & mask
     keys[at, 0] = lo
     keys[at, 1] = hi
     return at
-
-
-@njit
-def copy_pending(old_keys: Any, old_rows: Any, keys: Any, rows: Any, keep_state: int) -> int:
-    """Copy the rows in state `keep_state` to a new table, and return how many were copied."""
-    kept = 0
-    for at in range(old_keys.shape[0]):
-        if old_rows[at, 0] == keep_state:
-            to = insert_pending(keys, rows, old_keys[at, 0], old_keys[at, 1])
-            for field in range(rows.shape[1]):
-                rows[to, field] = old_rows[at, field]
-            kept += 1
-    return kept
 
 
 class IdTable:

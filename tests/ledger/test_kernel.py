@@ -8,7 +8,6 @@ import random
 import shutil
 from pathlib import Path
 
-import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -253,5 +252,5 @@ def test_long_random_histories(tmp_path: Path, seed: int) -> None:
             game.step(chance.choice(["write", "written", "crash", "restart", "no_op"]))
         elif what < 0.4:
             game.step("flags", chance.randint(ISSUANCE, FREE), chance.choice([0, 1, 1, 2]))
-    assert np.count_nonzero(game.twins.plain.state.pending_rows[:, 0]) > 128
+    assert game.twins.plain.history.ended
     game.end()

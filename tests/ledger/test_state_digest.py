@@ -8,12 +8,10 @@ from blake3 import blake3
 
 from node.ledger.columns import RowMark
 from node.ledger.rows import RowReader, Rows
-from node.ledger.state_digest import StateDigest, digest_in_any_order, digest_row
+from node.ledger.state_digest import StateDigest, digest_row
 from tests.ledger.building import commands_entry, create, transfer, transfers_entry
 from tests.ledger.plain_history import PlainLedger
 from tests.ledger.test_state import history
-
-NONE = np.zeros(0, dtype=np.int64)
 
 
 def table_of(rows: np.ndarray) -> Rows:
@@ -93,14 +91,6 @@ def test_every_single_bit_and_every_place_count() -> None:
             flipped[2, column] ^= 1 << bit
             seen.add(whole(flipped))
     assert len(seen) == 3 + 3 * 63
-
-
-def test_waiting_transfers_have_no_order() -> None:
-    rows = np.arange(40, dtype=np.int64).reshape(5, 8)
-    numbers = np.array([0, 2, 3])
-    assert digest_in_any_order(rows, numbers) == digest_in_any_order(rows[::-1].copy(), np.array([1, 2, 4]))
-    assert digest_in_any_order(rows, numbers) != digest_in_any_order(rows, numbers[:2])
-    assert digest_in_any_order(rows, NONE) == bytes(8)
 
 
 def test_hashes_are_kept_at_agreed_positions_and_bounded(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,7 +12,6 @@ from node.ledger.tables import (
     ID_TABLE_MIN,
     PENDING_TABLE_MIN,
     IdTable,
-    copy_pending,
     find_pending,
     insert_pending,
 )
@@ -82,7 +81,7 @@ def test_ids_are_kept_while_the_table_grows() -> None:
     assert table.successor().count == 0
 
 
-def test_pending_rows_are_found_and_kept_by_state() -> None:
+def test_pending_rows_are_found_by_id() -> None:
     keys = np.zeros((PENDING_TABLE_MIN, 2), dtype=np.int64)
     rows = np.zeros((PENDING_TABLE_MIN, PENDING_FIELDS), dtype=np.int64)
     numbers = [n << 64 | 3 for n in range(PENDING_TABLE_MIN // 2)]
@@ -93,7 +92,3 @@ def test_pending_rows_are_found_and_kept_by_state() -> None:
     for n, number in enumerate(numbers):
         assert rows[find_pending(keys, rows, *signed_words(number)), 1] == n
     assert find_pending(keys, rows, *signed_words(1 << 127)) == -1
-    new_keys, new_rows = np.zeros_like(keys), np.zeros_like(rows)
-    assert copy_pending(keys, rows, new_keys, new_rows, 1) == len(numbers) // 2
-    kept = [find_pending(new_keys, new_rows, *signed_words(number)) >= 0 for number in numbers]
-    assert kept == [n % 2 == 0 for n in range(len(numbers))]

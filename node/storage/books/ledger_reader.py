@@ -340,36 +340,30 @@ class LedgerReader:
     def waiting_rows(
         self, codes: Sequence[int], *, debit_account: int = 0, held: bool = False, timed: bool | None = None
     ) -> Int64s:
-        """Return the pending table's rows of the active transfers with these codes.
+        """Return the rows of the active pending transfers with these codes.
 
         `held` adds the raw transfers that the fraud check held. A non-zero `debit_account` selects one payer. `timed`
         selects only the transfers with a time-out (True) or only those without (False).
         """
         with self._applying:
-            if debit_account and not int(self._state.columns[debit_account, Column.DEBITS_PENDING]):
-                return np.empty((0, layout.P_CODE + 1), np.int64)  # the usual case
-            rows = self._state.pending_rows
-            # Each row is a cache line, so filter on one column first and read the others only for the few matches.
-            some = rows[rows[:, layout.P_DEBIT] == debit_account] if debit_account else rows
-            code = some[:, layout.P_CODE]
-            some = some[np.isin(code, codes) | (held & (code >= layout.HELD_CODE))]
-            waits = some[:, layout.P_STATE] == layout.ACTIVE
-            if timed is not None:
-                waits &= (some[:, layout.P_EXPIRES_NS] != 0) == timed
-            return some.compress(waits, axis=0)
+            if not debit_account:
+                return self._state.pending.rows_of_codes([*codes, layout.HELD_CODE] if held else codes, timed=timed)
+            if not int(self._state.columns[debit_account, Column.DEBITS_PENDING]):
+                return np.empty((0, layout.PENDING_FIELDS), np.int64)  # the usual case
+            rows = self._state.pending.rows_of_payer(debit_account)
+        code = rows[:, layout.P_CODE]
+        wanted = np.isin(code, codes) | (held & (code >= layout.HELD_CODE))
+        if timed is not None:
+            wanted &= (rows[:, layout.P_EXPIRES_NS] != 0) == timed
+        return rows.compress(wanted, axis=0)
 
     def count_held(self, codes: Sequence[int], ending_by_ns: int) -> tuple[int, int]:
         """Count the active pending transfers with a time-out that have these codes or were held by the fraud check.
 
         Return that count, and how many of them expire by `ending_by_ns`.
         """
-        with self._applying:
-            rows = self._state.pending_rows
-            code = rows[:, layout.P_CODE]
-            some = rows[np.isin(code, codes) | (code >= layout.HELD_CODE)]
-            expires_ns = some[some[:, layout.P_STATE] == layout.ACTIVE, layout.P_EXPIRES_NS]
-        timed = expires_ns[expires_ns != 0]
-        return len(timed), int((timed <= ending_by_ns).sum())
+        expires_ns = self.waiting_rows(codes, held=True, timed=True)[:, layout.P_EXPIRES_NS]
+        return len(expires_ns), int((expires_ns <= ending_by_ns).sum())
 
     def held_chain(self, reference: int) -> HeldChain | None:
         """Return the chain of raw transfers held with this one, or None if the fraud check did not hold it."""

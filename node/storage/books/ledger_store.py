@@ -408,7 +408,7 @@ class LedgerStore(LedgerReader):
         with self._applying:
             rows, rows_position = self._sweep.take(state.rows, state.position, self._active.bytes_held, share)
             state_hash = state.state_hash()
-        references = pending_items(state, reference_of(self._durable.position + 1, 0))  # older ones are already stored
+            references = pending_items(state, reference_of(self._durable.position + 1, 0))  # older ones are stored
         checkpoint = Checkpoint(
             DurableState(
                 state.position,

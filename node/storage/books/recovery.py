@@ -8,10 +8,8 @@ from __future__ import annotations
 
 import logging
 
-import numpy as np
-
-from node.ledger import layout
 from node.ledger.history import BrokenHistoryError
+from node.ledger.pending_kernels import R_REF, RECORD_WORDS
 from node.ledger.ruleset import UnknownRulesError
 from node.ledger.state import LedgerState
 from node.storage.archive.catalog import ArchiveError
@@ -56,10 +54,9 @@ def recovered_state(db: LedgerDb, bound: RowBound) -> LedgerState:
 
 def pending_items(state: LedgerState, first_reference: int = 0) -> dict[int, bytes]:
     """Return the stored form of each active pending transfer from `first_reference` on, by reference."""
-    rows, keys = state.pending_rows, state.pending_keys
-    recent = np.flatnonzero(rows[:, layout.P_REF] >= first_reference)  # each row is a cache line, and most are older
-    active = recent[rows[recent, layout.P_STATE] == layout.ACTIVE]
-    return {int(rows[at, layout.P_REF]): keys[at].tobytes() + rows[at].tobytes() for at in active}
+    records = state.pending.records_from(first_reference)
+    values = records.view(f"V{8 * RECORD_WORDS}").ravel().tolist()
+    return dict(zip(records[:, R_REF].tolist(), values, strict=True))
 
 
 def _load(db: LedgerDb) -> LedgerState:

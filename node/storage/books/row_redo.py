@@ -7,6 +7,7 @@ import numpy as np
 from node.ledger import ruleset, tiers
 from node.ledger.documents import tiers_after
 from node.ledger.history import BrokenHistoryError, Reservation, StoredCommand
+from node.ledger.layout import ACTIVE, P_STATE
 from node.ledger.redo import Redo
 from node.ledger.rows import Rows
 from node.ledger.state import LedgerState
@@ -48,8 +49,10 @@ def load_state(snapshot: Snapshot, row_store: ChunkRowStore) -> LedgerState:
     load_rows(snapshot, row_store, state.rows)
     state.position, state.timestamp_ns = durable.position, durable.timestamp_ns
     state.chain_hash, state.commands_hash = durable.chain_hash, durable.commands_hash
-    for _, keys, fields in snapshot.pending():
-        state.add_pending(keys, fields)
+    for reference, keys, fields in snapshot.pending():
+        if fields[P_STATE] != ACTIVE:
+            raise BrokenHistoryError(f"pending transfer {reference:#x} is stored, but is not active")
+        state.pending.add(keys, fields)
     if snapshot.state_digest() not in (None, state.state_hash()):
         raise BrokenHistoryError(f"the stored state does not match the digest of checkpoint {durable.position}")
     return state

@@ -22,9 +22,9 @@ from typing import NoReturn
 
 import numpy as np
 
-from node.ledger import layout
 from node.ledger.columns import COLUMN_COUNT, Column
 from node.ledger.history import AppliedBatch, BrokenHistoryError, Int64s
+from node.ledger.pending_kernels import R_REF
 from node.ledger.row_kernels import ROW_BYTES
 from node.ledger.rows import ROWS_MAX, RowReader, Rows
 from node.ledger.state import LedgerState
@@ -311,11 +311,7 @@ def _compare_ids(report: VerifyReport, snapshot: Snapshot, index: str, expected:
 
 def _compare_pending(report: VerifyReport, snapshot: Snapshot, state: LedgerState) -> None:
     """Check that the stored pending transfers are exactly those that the replay left active."""
-    rows, keys = state.pending_rows, state.pending_keys
-    waiting = {
-        int(rows[at, layout.P_REF]): (*keys[at].tolist(), *rows[at].tolist())
-        for at in np.flatnonzero(rows[:, layout.P_STATE] == layout.ACTIVE).tolist()
-    }
+    waiting = {record[R_REF]: tuple(record) for record in state.pending.records_from(0).tolist()}
     stored = {reference: (*words, *fields.tolist()) for reference, words, fields in snapshot.pending()}
     for reference in sorted(waiting.keys() ^ stored.keys()):
         report.problem(
