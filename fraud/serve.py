@@ -346,6 +346,7 @@ async def serve(config: FraudConfig, model: Model) -> None:
     serve_metrics(host_and_port(config.metrics_address), registry)
     warm_up(model)
     freeze_startup_objects()
+    own_tasks = asyncio.all_tasks()
     await server.start()
     await server_health.set("", health_pb2.HealthCheckResponse.SERVING)
     _log.info("fraud sidecar serves model %s on %s", model.sha256[:8], config.grpc_address)
@@ -354,6 +355,9 @@ async def serve(config: FraudConfig, model: Model) -> None:
         asyncio.get_running_loop().add_signal_handler(number, stopping.set)
     await stopping.wait()
     await server.stop(1.0)
+    # gRPC logs an error for a stream whose task is cancelled by the end of the event loop.
+    if calls := asyncio.all_tasks() - own_tasks:
+        await asyncio.wait(calls, timeout=1.0)
 
 
 def main() -> int:
