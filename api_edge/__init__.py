@@ -3,6 +3,6 @@
 It stores nothing.
 """
 
-from kibubu_shared.process.extras import advise_if_run_as_program
+from kibubu_shared.process.tuning import prepare_if_run_as_program
 
-advise_if_run_as_program()
+prepare_if_run_as_program()

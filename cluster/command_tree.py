@@ -21,6 +21,7 @@ import click
 
 from cluster import errors, output
 from kibubu_shared.admin import progress
+from kibubu_shared.process.tuning import start_and_exit_quickly
 
 HELP_OPTIONS = ["-h", "--help"]
 _VARIABLES = {"home": "KIBUBU_HOME", "cluster": "KIBUBU_CLUSTER"}
@@ -74,6 +75,8 @@ class Root(click.Group):
                     formatter.write_dl(rows)
 
     def main(self, args: Sequence[str] | None = None, *more: Any, **settings: Any) -> NoReturn:
+        if args is None:  # The command is the whole program.
+            start_and_exit_quickly()
         words = list(sys.argv[1:] if args is None else args)
         settings |= {"standalone_mode": False, "obj": words}
         with _variables_restored(), output.command_output():

@@ -1,5 +1,5 @@
 """The stateless process that sends outgoing payments to outside providers and reports their outcomes."""
 
-from kibubu_shared.process.extras import advise_if_run_as_program
+from kibubu_shared.process.tuning import prepare_if_run_as_program
 
-advise_if_run_as_program()
+prepare_if_run_as_program()

@@ -4,6 +4,6 @@ Pages are rendered on the server. Every change goes through the nodes' gRPC serv
 logged-in user. See docs/staff/console.md.
 """
 
-from kibubu_shared.process.extras import advise_if_run_as_program
+from kibubu_shared.process.tuning import prepare_if_run_as_program
 
-advise_if_run_as_program()
+prepare_if_run_as_program()

@@ -11,7 +11,7 @@ from kibubu_shared.process.logs import log_refusal
 from kibubu_shared.process.memory import keep_memory
 from kibubu_shared.process.observability import start_observability
 from kibubu_shared.process.reloading import survive_sighup
-from kibubu_shared.process.tuning import allow_files, collect_seldom, poll_in_serving_thread
+from kibubu_shared.process.tuning import allow_files, poll_in_serving_thread
 
 
 def main() -> int:
@@ -22,7 +22,6 @@ def main() -> int:
     keep_memory()
     allow_files()
     poll_in_serving_thread()
-    collect_seldom()
     from node.service.config import load_config
 
     try:

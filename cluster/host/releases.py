@@ -20,7 +20,8 @@ from cluster.host.services import ETC, NODE, PROGRAM, ROOT, SERVICES, HostError,
 ANSWER_S_MAX = 2.0
 COMPILE_S_MAX = 300  # half of what `kibubu restart --with` allows its command
 _READ_FILES = """
-import importlib, json, pathlib, sys, tomllib
+import gc, importlib, json, pathlib, sys, tomllib
+gc.disable()
 refusals = {}
 for name, module, file in json.loads(sys.argv[1]):
     try:
@@ -34,6 +35,7 @@ try:
 except ImportError:
     NEWEST = 1
 print(json.dumps([refusals, NEWEST]))
+gc.freeze()
 """
 
 

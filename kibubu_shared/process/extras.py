@@ -87,8 +87,8 @@ def advice(error: ModuleNotFoundError) -> str | None:
     return _how_to_install(helping[0]) if helping else None
 
 
-def advise_if_run_as_program() -> None:
-    """Make `python -m` print `advice` instead of a traceback. A package calls this in its `__init__.py`."""
+def advise_instead_of_traceback() -> None:
+    """Make this program print `advice` if it ends because a library is missing."""
     print_traceback = sys.excepthook
 
     def advise(kind: type[BaseException], error: BaseException, traceback: TracebackType | None) -> None:
@@ -97,8 +97,7 @@ def advise_if_run_as_program() -> None:
         else:
             print_traceback(kind, error, traceback)
 
-    if sys.argv[:1] == ["-m"]:  # Python sets this while it imports the packages of the module to run.
-        sys.excepthook = advise
+    sys.excepthook = advise
 
 
 def _extras_of_importers(error: ModuleNotFoundError) -> list[str]:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import atexit
 import gc
 import os
 import resource
+import sys
 
 GRPC_EXPERIMENTS, POLL_IN_THE_CALLER = "GRPC_EXPERIMENTS", "-event_engine_listener"
 _COLLECT_AFTER = (50_000, 20, 50)  # see gc.set_threshold
@@ -23,6 +25,21 @@ def poll_in_serving_thread() -> None:
 def collect_seldom() -> None:
     """Make the garbage collector run less often. This also saves a fifth of the time of large module imports."""
     gc.set_threshold(*_COLLECT_AFTER)
+
+
+def start_and_exit_quickly() -> None:
+    """Spare a program the garbage collections during its imports and at its exit. Call this before large imports."""
+    collect_seldom()
+    atexit.register(gc.freeze)
+
+
+def prepare_if_run_as_program() -> None:
+    """Set up `python -m` before its module imports any library. A package calls this in its `__init__.py`."""
+    if sys.argv[:1] == ["-m"]:  # Python sets this while it imports the packages of the module to run.
+        from kibubu_shared.process.extras import advise_instead_of_traceback
+
+        start_and_exit_quickly()
+        advise_instead_of_traceback()
 
 
 def freeze_startup_objects() -> None:
