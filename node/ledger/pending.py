@@ -11,30 +11,32 @@ from collections.abc import Iterable
 import numpy as np
 
 from node.ledger import pending_kernels as kernels
-from node.ledger.history import Int64s
+from node.ledger.history import BrokenHistoryError, Int64s
 from node.ledger.layout import P_DEBIT, PENDING_FIELDS
 from node.ledger.pending_kernels import ID_WORDS
 from node.ledger.records import BATCH_TRANSFERS_MAX
 from node.ledger.rows import ROWS_MAX, Int32s, reserved_memory
 from node.ledger.tables import PENDING_TABLE_MIN
 
-SPARE_SLOTS_MAX = 16_384  # the most slots that are added in advance, because new memory must be zeroed
+SLOTS_MAX = 1 << 28  # They would fill 33 GiB, but only used slots take memory.
 
 
 class PendingTransfers:
     """The active pending transfers. Only `next_expiry_ns` may be read without the lock under which entries are applied.
 
-    A record is a transfer's two ID words followed by its row (see layout.py). All results are copies, because the
-    arrays move when they grow.
+    A record is a transfer's two ID words followed by its row (see layout.py). All results are copies, because
+    slots are reused.
     """
 
     def __init__(self) -> None:
-        self._records: Int64s = np.zeros((1, kernels.RECORD_WORDS), np.int64)
-        self._links: Int32s = np.zeros((1, kernels.LINK_FIELDS), np.int32)
+        self._records: Int64s = reserved_memory((SLOTS_MAX, kernels.RECORD_WORDS), np.int64, huge_pages=False)
+        self._links: Int32s = reserved_memory((SLOTS_MAX, kernels.LINK_FIELDS), np.int32, huge_pages=False)
         self._heads: Int32s = reserved_memory((kernels.PAYER_HEADS + ROWS_MAX,), np.int32, huge_pages=False)
         self._totals: Int64s = np.zeros(kernels.TOTAL_FIELDS, np.int64)
         self._arrays = (self._records, self._links, self._heads, self._totals)
-        self._found: Int64s = np.empty(BATCH_TRANSFERS_MAX, np.int64)  # scratch space for slots or offsets
+        self._found: Int64s = reserved_memory((SLOTS_MAX,), np.int64, huge_pages=False)  # scratch space for slots
+        self._offsets: Int64s = np.empty(BATCH_TRANSFERS_MAX, np.int64)
+        self._slots = min(len(self._records), len(self._links), len(self._found))
         self._clear_table(0)
 
     @property
@@ -56,7 +58,7 @@ class PendingTransfers:
         return rows.compress(rows[:, P_DEBIT] == account, axis=0)  # Payers share heads if address space is limited.
 
     def rows_of_codes(self, codes: Iterable[int], *, timed: bool | None) -> Int64s:
-        """Return the rows with these codes, where HELD_CODE stands for all that the fraud check holds.
+        """Return the rows with these codes, where HELD_CODE stands for every transfer that the fraud check holds.
 
         `timed` selects only the transfers with a time-out (True) or only those without (False).
         """
@@ -72,29 +74,27 @@ class PendingTransfers:
 
     def add(self, keys: tuple[int, int], fields: Int64s) -> None:
         """Add a transfer from a checkpoint. Transfers must be added in the order of their references."""
-        self._reserve_slots(1)
+        self._check_room(1)
         kernels.add(*self._arrays, *keys, fields)
 
     def note_batch(self, words: Int64s, pending_at: Int64s, inserted: int) -> int:
         """Take over the transfer kernel's changes to the pending table, and return how many transfers ended."""
         if inserted:
             self._table_count += inserted
-            self._reserve_slots(inserted)
-        return int(kernels.note_batch(*self._arrays, words, self.table_rows, pending_at))
+            self._check_room(inserted)
+        ended: int = kernels.note_batch(*self._arrays, words, self.table_rows, pending_at)
+        if ended < 0:
+            raise BrokenHistoryError("a batch ended a pending transfer that is not active")
+        return ended
 
     def remove_due(self, timestamp_ns: int) -> Int64s:
         """Remove and return the records that have timed out, by time and reference. The caller must `cache` each."""
         found = kernels.remove_due(*self._arrays, timestamp_ns, self._found)
         return self._records.take(self._found[:found], axis=0)
 
-    def _reserve_slots(self, more: int) -> None:
-        """Grow the arrays with `realloc`, which remaps the pages of a large array instead of copying them."""
-        slots = self._totals.item(kernels.LAST_SLOT) + 1 + more
-        if slots > len(self._records):
-            slots += min(slots, SPARE_SLOTS_MAX)
-            self._records.resize((slots, kernels.RECORD_WORDS), refcheck=False)
-            self._links.resize((slots, kernels.LINK_FIELDS), refcheck=False)
-            self._found = np.empty(max(slots, BATCH_TRANSFERS_MAX), np.int64)
+    def _check_room(self, more: int) -> None:
+        if self._totals.item(kernels.LAST_SLOT) + more >= self._slots:
+            raise MemoryError(f"there is address space for only {self._slots - 1} active pending transfers")
 
     # --- the pending table ---
 
@@ -107,7 +107,7 @@ class PendingTransfers:
             self._clear_table(more)
 
     def _clear_table(self, more: int) -> None:
-        capacity = max(PENDING_TABLE_MIN, 2 << more.bit_length())
+        capacity = max(PENDING_TABLE_MIN, 8 << more.bit_length())
         self.table_keys: Int64s = np.zeros((capacity, ID_WORDS), np.int64)
         self.table_rows: Int64s = np.zeros((capacity, PENDING_FIELDS), np.int64)
         self._table_count = 0  # at least the number of rows in use
@@ -120,8 +120,8 @@ class PendingTransfers:
     def cache_named(self, words: Int64s) -> list[int]:
         """Load the active transfers that a batch names. Return the offsets of the posts and voids that found none."""
         copied, absent = kernels.cache_named(
-            self._records, self._links, self._totals, words, self.table_keys, self.table_rows, self._found
+            self._records, self._links, self._totals, words, self.table_keys, self.table_rows, self._offsets
         )
         self._table_count += copied
-        offsets: list[int] = self._found[:absent].tolist()
+        offsets: list[int] = self._offsets[:absent].tolist()
         return offsets

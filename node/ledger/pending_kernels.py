@@ -69,7 +69,7 @@ def _lists_of(heads: Any, row: Any) -> Any:
 @njit
 def _bucket_of(totals: Any, lo: int, hi: int) -> int:
     bucket = slot_of(lo, hi, totals[BUCKET_MASK])
-    return bucket if bucket <= totals[LAST_SLOT] else bucket & totals[BUCKET_MASK] >> 1
+    return bucket if bucket <= totals[LAST_SLOT] else bucket & (totals[BUCKET_MASK] >> 1)
 
 
 @njit
@@ -95,7 +95,7 @@ def _take_slot(records: Any, links: Any, totals: Any) -> int:
         return slot
     slot = totals[LAST_SLOT] = totals[LAST_SLOT] + 1
     totals[BUCKET_MASK] |= slot
-    split = slot & totals[BUCKET_MASK] >> 1
+    split = slot & (totals[BUCKET_MASK] >> 1)
     following, links[split, BUCKET] = links[split, BUCKET], 0
     while following:
         moved, following = np.int64(following), links[following, BY_ID]
@@ -158,13 +158,15 @@ def _remove(records: Any, links: Any, heads: Any, totals: Any, slot: int) -> Non
 
 @njit
 def note_batch(records: Any, links: Any, heads: Any, totals: Any, words: Any, rows: Any, pending_at: Any) -> int:
-    """Add and remove the transfers that a batch reserved and ended, and return how many it ended."""
+    """Add and remove the transfers that a batch reserved and ended. Return how many ended, or -1 if one is absent."""
     ended = 0
     for i in range(words.shape[0]):
         if pending_at[i] < 0:
             continue
         if flags_of(words, i) & (POST | VOID):
             slot = _find(records, links, totals, words[i, PENDING_LO], words[i, PENDING_HI])
+            if not slot:
+                return -1
             _remove(records, links, heads, totals, slot)
             ended += 1
         else:

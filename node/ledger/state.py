@@ -102,7 +102,7 @@ class LedgerState:
         return self.pending.next_expiry_ns
 
     def _begin_pending(self, timestamp_ns: int, transfers: int) -> dict[int, Reservation]:
-        """Expire and return the transfers that have timed out, and leave a pending table row for each new transfer."""
+        """Expire and return the transfers that have timed out, and make room in the pending table for the entry."""
         pending, rows = self.pending, self.rows
         if not (due_ns := pending.next_expiry_ns) or due_ns > timestamp_ns:
             pending.reserve_table(transfers)

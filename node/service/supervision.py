@@ -84,7 +84,7 @@ class JobState:
         """Report an item's failure. The error is raised again if it is not the item's fault."""
         if isinstance(error, ServiceError):
             raise error
-        self._report(f"set {item} aside", error)
+        self.report(f"set {item} aside", error)
         self._retry_at.pop(item, None)
         self._retry_at[item] = sources.monotonic() + SET_ASIDE_S
         if len(self._retry_at) > SET_ASIDE_MAX:
@@ -112,7 +112,7 @@ class JobState:
             try:
                 return await work()
             except Exception as error:
-                self._report("failed and will restart", error)
+                self.report("failed and will restart", error)
             await asyncio.sleep(RESTART_S)
 
     def count_failure(self, error: Exception) -> None:
@@ -126,8 +126,8 @@ class JobState:
             last_error=self._last_error, set_aside=items[:ITEMS_SHOWN_MAX],
         )  # fmt: skip
 
-    def _report(self, what: str, error: Exception) -> None:
-        """Log the error's traceback but not its message, which may quote personal data."""
+    def report(self, what: str, error: Exception) -> None:
+        """Log the error's traceback but not its message, which may quote personal data. Raise storage failures."""
         if isinstance(error, (*STORAGE_FAILURES, BrokenHistoryError)) and not isinstance(error, ArchiveError):
             raise error
         self.count_failure(error)

@@ -252,5 +252,5 @@ def test_long_random_histories(tmp_path: Path, seed: int) -> None:
             game.step(chance.choice(["write", "written", "crash", "restart", "no_op"]))
         elif what < 0.4:
             game.step("flags", chance.randint(ISSUANCE, FREE), chance.choice([0, 1, 1, 2]))
-    assert game.twins.plain.history.ended
+    assert len(game.twins.plain.history.ended) + len(game.twins.plain.state.pending.records_from(0)) > 128
     game.end()

@@ -6,8 +6,9 @@ import numpy as np
 import pytest
 
 from node.ledger import pending_kernels
+from node.ledger.history import BrokenHistoryError
 from node.ledger.layout import ACTIVE, HELD_CODE, P_CODE, P_DEBIT, P_EXPIRES_NS, P_REF, PENDING, POST
-from node.ledger.pending import SPARE_SLOTS_MAX, PendingTransfers
+from node.ledger.pending import PendingTransfers
 from node.ledger.state import words_of
 from node.ledger.state_digest import digest_row
 from node.ledger.tables import PENDING_TABLE_MIN
@@ -21,7 +22,9 @@ def end(pending, numbers):
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_indexes_agree_with_a_scan(seed):
+def test_indexes_agree_with_a_scan(seed, monkeypatch):
+    if not seed:
+        monkeypatch.setattr("node.ledger.pending.ROWS_MAX", 2)  # Payers share their lists.
     chance, pending, model, number = random.Random(seed), PendingTransfers(), {}, 0
     for now_ns in range(1, 80):
         for _ in range(chance.randrange(40) if now_ns % 40 < 25 else 1):
@@ -46,14 +49,27 @@ def test_indexes_agree_with_a_scan(seed):
         assert not len(pending.rows_of_codes([], timed=None))
 
 
-def test_indexes_grow_in_bounded_steps_and_reuse_slots():
-    pending, total = PendingTransfers(), 2 * SPARE_SLOTS_MAX + 1
+def test_indexes_spread_ids_and_reuse_the_slots_of_expired_transfers():
+    pending, total = PendingTransfers(), 4_097
     for number in range(1, 2 * total + 1):
         pending.add((number, 0), np.array([ACTIVE, number, 1, 2, 100, number, 404, 1]))
         if number == total:
-            assert np.count_nonzero(pending._links[:, pending_kernels.BUCKET]) > total // 2
+            assert np.count_nonzero(pending._links[: total + 1, pending_kernels.BUCKET]) > total // 2
             assert len(pending.remove_due(total)) == total
-    assert len(pending._records) <= total + 1 + SPARE_SLOTS_MAX
+    assert pending._totals[pending_kernels.LAST_SLOT] == total
+
+
+def test_transfer_beyond_the_last_slot_is_an_error(monkeypatch):
+    monkeypatch.setattr("node.ledger.pending.SLOTS_MAX", 2)
+    pending, row = PendingTransfers(), np.array([ACTIVE, 1, 1, 2, 100, 0, 404, 1])
+    pending.add((1, 0), row)
+    with pytest.raises(MemoryError, match="only 1 active"):
+        pending.add((2, 0), row)
+
+
+def test_ending_an_absent_transfer_is_an_error():
+    with pytest.raises(BrokenHistoryError, match="not active"):
+        end(PendingTransfers(), [7])
 
 
 def test_checkpoints_and_lists_visit_only_the_reservations_that_they_need(tmp_path, monkeypatch):

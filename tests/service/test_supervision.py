@@ -218,6 +218,18 @@ async def test_partner_payment_whose_intent_fails_is_set_aside_and_later_sent_on
     assert [await exchange.claim(), await exchange.claim()] == [[(2, SEND)], []]
 
 
+async def test_broken_history_in_a_batch_of_intents_is_not_retried(node, monkeypatch):
+    def fail_once(*_, advance=outgoing.advanced):
+        monkeypatch.setattr(outgoing, "advanced", advance)
+        raise BrokenHistoryError
+
+    exchange = Exchange(node)
+    await exchange.buy(1)
+    monkeypatch.setattr(outgoing, "advanced", fail_once)
+    with pytest.raises(BrokenHistoryError):
+        await exchange.claim()
+
+
 @pytest.mark.parametrize("is_logged", [False, True])
 async def test_failed_batch_of_intents_is_sent_once_unless_it_was_logged(node, monkeypatch, clock, is_logged):
     async def fail_once(*arguments, submit=engine.submit_each, **options):

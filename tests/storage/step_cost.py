@@ -12,7 +12,7 @@ from tempfile import TemporaryDirectory
 
 import numpy as np
 
-from kibubu_shared.process import tuning
+from kibubu_shared.process import memory, tuning
 from node.ledger.columns import CHANGED, COLUMN_COUNT
 from node.ledger.entry import encode_entry
 from node.ledger.records import TransferFlag
@@ -97,6 +97,7 @@ def reservations(total):
 
 
 if __name__ == "__main__":
+    memory.keep_memory()
     warm_up()
     tuning.freeze_startup_objects()
     for size in map(int, sys.argv[2:]):

@@ -33,6 +33,7 @@ from node.service.limits import (
     PAYMENTS_IN_SCORE_MAX,
     PINS_SAMPLED,
     QUEUED_PAYMENTS_MAX,
+    READ_WAIT_S,
     TAXED_PAYMENTS_IN_SCORE_MAX,
 )
 from node.service.payments.calls import Call, Listener, Reply, Result, Retry, response_of, retry_needs_pin
@@ -51,7 +52,7 @@ from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
 from node.service.rpc.audit import Actor, Divide, by_payment_id, for_same_actor, write_for
-from node.service.rpc.errors import ServiceError, UnknownOutcomeError
+from node.service.rpc.errors import NotAppliedError, ServiceError, UnknownOutcomeError
 from node.service.rpc.metrics import NodeMetrics
 from node.service.rpc.revocations import Watch
 from node.storage.damage import STORAGE_FAILURES
@@ -98,10 +99,12 @@ class PaymentPipeline:
         return len(self._queue.by_id) + len(self._inbox)
 
     async def wait_for_validated(self, account: int) -> bool:
-        """Wait for any payment that this account has signed and that is past validation. Return whether it waited."""
+        """If this account is paying, wait for the running micro-batches and return True. Raises NotAppliedError."""
         if not (self._batches and self._queue.is_locked(account)):
             return False
-        await asyncio.wait(self._batches)
+        _, running = await asyncio.wait(self._batches, timeout=READ_WAIT_S)
+        if running:
+            raise NotAppliedError("a payment of this customer has no outcome yet")
         return True
 
     async def decide(self, order: Order, pin: str, origins: Origins | None = None) -> payments_pb2.Outcome:

@@ -284,8 +284,7 @@ class OutgoingEngine:
         except ServiceError:  # The failed write has returned the unsent payments to the queue.
             raise
         except Exception as error:
-            self._job.count_failure(error)
-            _log.warning("outgoing payments could not be claimed, and are retried singly: %s", type(error).__name__)
+            self._job.report("could not claim a batch, and retries its payments singly", error)
 
         async def alone(one: Standing) -> list[Standing]:
             try:
