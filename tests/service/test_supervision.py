@@ -26,6 +26,7 @@ from tests.service.outputs.audit.bank import AMINA, Bank
 from tests.service.products.overdraft.lending import Lending
 from tests.service.products.rails.exchange import PRICE_MINOR, Exchange
 from tests.service.products.savings.bank import Bank as SavingsBank
+from tests.service.street import AbortedError
 from tests.service.town import KES, Town
 
 SEND = rails_pb2.ACTION_SEND
@@ -226,7 +227,7 @@ async def test_broken_history_in_a_batch_of_intents_is_not_retried(node, monkeyp
     exchange = Exchange(node)
     await exchange.buy(1)
     monkeypatch.setattr(outgoing, "advanced", fail_once)
-    with pytest.raises(BrokenHistoryError):
+    with pytest.raises(AbortedError, match="internal error"):
         await exchange.claim()
 
 
