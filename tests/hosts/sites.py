@@ -56,10 +56,6 @@ class Site:
             list(pool.map(Machine.power_on, (self.workstation, *self.hosts)))
         self.services.run("/usr/bin/python3 /media/test/providers.py &> /dev/null &")
 
-    def stop_services(self) -> None:
-        """Stop the cluster, which uses the processors even when it is idle."""
-        self.on_each_host("systemctl stop kibubu.target")
-
     def bring_wheel(self, source: str, page: Page) -> None:
         """Put the wheel of the `checkout` or the `release` on the workstation, under the name that the page uses."""
         name = re.search(r"dist/(\S+\.whl)", "".join(block.script for block in page.left))[1]

@@ -1,7 +1,7 @@
-"""Every page of the operator's manual, followed word for word on hosts of the test's own."""
+"""Every page of the operator's manual, followed word for word on hosts of the test's own.
 
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+The two sites run one after the other, because each site's steady load would prolong the other's.
+"""
 
 import pytest
 
@@ -9,46 +9,45 @@ from tests.hosts import software, upgrading, years
 from tests.hosts.machines import machine_room, why_impossible
 from tests.hosts.manual import MANUAL, Page, blocks_in, page_names
 from tests.hosts.sites import Site
-from tests.install.environments import link_or_copy
+from tests.install.environments import link_or_copy, once
 
 
-@contextmanager
-def new_site():
+@pytest.fixture
+def site():
+    if reason := why_impossible():
+        pytest.skip(reason)
     with machine_room() as room:
         site = Site(room)
+        link_or_copy(*once("host-shelf", software.prepare_this_version).iterdir(), into=site.shelf)
         site.power_on()
-        try:
-            yield site
-        except Exception:
-            site.print_journals()
-            raise
+        yield site
 
 
-def _follow(site, pages):
-    for follow in pages:
-        follow(site)
+def _follow(site, *pages):
+    try:
+        for follow in pages:
+            follow(site)
+    except Exception:
+        site.print_journals()
+        raise
 
 
 @pytest.mark.long
 @pytest.mark.cluster
-@pytest.mark.timeout(3_600)
-def test_the_manual_is_followed(subtests):
-    """One test, with two sites side by side: each keeps about one core busy."""
-    if reason := why_impossible():
-        pytest.skip(reason)
-    no_release = "" if software.has_release() else f"this clone lacks the release's commit {software.RELEASE}"
-    with ThreadPoolExecutor(1) as beside, new_site() as old, new_site() as site:
-        steps = [] if no_release else [beside.submit(software.prepare_release, old.shelf)]
-        software.prepare_this_version(site.shelf)
-        link_or_copy(*site.shelf.iterdir(), into=old.shelf)
-        history = (years.install,) if no_release else (upgrading.install_release, upgrading.upgrade)
-        steps.append(beside.submit(_follow, old, (*history, years.services, Site.stop_services)))
-        _follow(site, years.PAGES)
-        for step in steps:
-            step.result()
-    if no_release:
-        with subtests.test("upgrade.md"):
-            pytest.skip(no_release)
+@pytest.mark.timeout(1_800)
+def test_a_new_cluster_is_installed_and_operated(site):
+    _follow(site, *years.PAGES)
+
+
+@pytest.mark.long
+@pytest.mark.cluster
+@pytest.mark.timeout(1_800)
+def test_an_old_release_is_upgraded_and_gets_more_services(site):
+    if not software.has_release():
+        _follow(site, years.install, years.services)
+        pytest.skip(f"upgrade.md was not followed: this clone lacks the release's commit {software.RELEASE}")
+    software.prepare_release(site.shelf)
+    _follow(site, upgrading.install_release, upgrading.upgrade, years.services)
 
 
 def test_no_page_and_no_block_is_left_out(tmp_path):
