@@ -10,7 +10,9 @@ import pytest
 
 from deploy.packaging import precompiled, quick_venv
 from fraud import compiled as of_fraud
+from kibubu_shared.process import kernel_cache
 from node.ledger import compiled as of_ledger
+from tests.install.environments import kept
 
 KERNEL = f"fraud/__pycache__/kernels-{'0' * 16}-0/fraud.trees.score-{'1' * 16}"
 
@@ -46,7 +48,14 @@ def test_a_new_clone_compiles_nothing(committed, tmp_path):
 @pytest.mark.long
 @pytest.mark.timeout(1_800)
 def test_the_committed_kernels_equal_those_compiled_from_the_sources(committed):
-    compiled = precompiled.compile_kernels()
+    """Compiling takes minutes, so it is repeated only if the archive, the kernels' sources or the tools change."""
+    tools = ("requirements.lock", "node/warm_up.py", "cluster/kernels.py", kernel_cache.__file__, precompiled.__file__)
+    files = (precompiled.ARCHIVE, *of_fraud.SOURCES, *(precompiled.ROOT / name for name in tools))
+    inputs = (sys.version, *(path.read_bytes() for path in files))
+    folder = kept(
+        "reproduced-kernels", inputs, lambda into: precompiled.pack(precompiled.compile_kernels(), into / "xz")
+    )
+    compiled = precompiled.read(folder / "xz")
     differing = [name for name in committed | compiled if committed.get(name) != compiled.get(name)]
     assert not differing, "run `make precompiled`"
 
