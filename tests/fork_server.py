@@ -3,6 +3,8 @@
 A server imports one service, and each of its children runs that service's `main` with its own arguments, environment,
 session and log. A service with a wrapper, a preloaded library or another Python is started in the usual way. So is
 every service of `kibubu` run as a process, and of the installation and host tests.
+
+The short programs that a `kibubu` command runs are forked too, if the test calls that command in its own process.
 """
 
 import gc
@@ -25,8 +27,11 @@ IMPORTS = {
     **{one: f"{one}.__main__" for one in ("ussd_edge", "ussd_edge.sms", "console", "api_edge", "connectors")},
     "connectors.simulator": "connectors.simulator.__main__",
 }  # fmt: skip
+PROGRAMS = ("node.check_documents", "node.backup", "console.maintenance")
 RESTART_S = 1.0  # An added delay. It exceeds the election time-out, so that a restarted leader has been missed.
 _READ_AT_START = ("PYTHON", "LD_", "GRPC_", "KIBUBU_CACHE", "TZ")
+_CAPTURED = {"capture_output": True, "text": True, "check": False}
+_run = subprocess.run
 
 
 def _read_at_start(environment):
@@ -34,12 +39,13 @@ def _read_at_start(environment):
 
 
 class Forks:
-    """Replaces the `subprocess` module of `kibubu_shared.admin.nodes.processes`."""
+    """Replaces the `subprocess` module of `kibubu_shared.admin.nodes.processes`, and `subprocess.run`."""
 
     DEVNULL, STDOUT = subprocess.DEVNULL, subprocess.STDOUT
 
-    def __init__(self, environment, stack):
-        self._environment, self._stack, self._servers, self._lock = environment, stack, {}, threading.Lock()
+    def __init__(self, current_environment, stack):
+        self._current_environment, self._environment = current_environment, current_environment()
+        self._stack, self._servers, self._lock = stack, {}, threading.Lock()
 
     def Popen(self, command, *, cwd, env, stdout, **options):  # noqa: N802
         is_service = command[:2] == [sys.executable, "-m"] and command[2] in IMPORTS
@@ -48,15 +54,24 @@ class Forks:
         with self._lock:
             # Each node has its own server, so the nodes' hash seeds differ. A restart keeps the node's seed.
             server = self._server(command[2], Path(command[-1]).name if command[2] == "node" else "")
-            print(json.dumps([command[3:], str(cwd), env, str(stdout.name)]), file=server.stdin, flush=True)
-            try:
-                answer = server.stdout.readline()
-                assert answer, f"the fork server of {command[2]} has ended; its error is in the captured stderr"
-                return SimpleNamespace(pid=int(answer))
-            except BaseException:  # After a test's time-out, the next test must not read this answer.
-                server.kill()
-                server.wait()
-                raise
+            request = [command[3:], cwd, env, [os.devnull, stdout.name, stdout.name]]
+            return SimpleNamespace(pid=_ask(server, request))
+
+    def run(self, args, **options):
+        is_program = isinstance(args, list) and args[:2] == [sys.executable, "-m"] and args[2] in PROGRAMS
+        others = {name: value for name, value in options.items() if name not in ("cwd", "env", "input")}
+        if not is_program or others != _CAPTURED or threading.current_thread() is not threading.main_thread():
+            return _run(args, **options)
+        environment = options.get("env") or self._current_environment()
+        if _read_at_start(environment) != _read_at_start(self._environment):
+            return _run(args, **options)
+        with tempfile.TemporaryDirectory() as folder:
+            streams = [Path(folder, name) for name in ("in", "out", "errors")]
+            for path, text in zip(streams, (options.get("input", ""), "", ""), strict=True):
+                path.write_text(text, encoding="utf-8")
+            request = [args[3:], options.get("cwd", Path.cwd()), environment, streams]
+            status = _ask(self._server(args[2], ""), request)
+            return subprocess.CompletedProcess(args, status, *(path.read_text("utf-8") for path in streams[1:]))
 
     def _server(self, module, name):
         server = self._servers.get((module, name))
@@ -69,12 +84,27 @@ class Forks:
         return server
 
 
+def _ask(server, request):
+    """Return a service's process ID, or a program's exit status."""
+    print(json.dumps(request, default=str), file=server.stdin, flush=True)
+    try:
+        answer = server.stdout.readline()
+        assert answer, f"the fork server of {server.args[-1]} has ended; its error is in the captured stderr"
+        return int(answer)
+    except BaseException:  # After a test's time-out, the next test must not read this answer.
+        server.kill()
+        server.wait()
+        raise
+
+
 @contextmanager
 def forking():
     from kibubu_shared.admin.nodes import processes, services
 
     with ExitStack() as stack:
-        processes.subprocess = Forks(services.process_environment(), stack)
+        processes.subprocess = Forks(services.process_environment, stack)
+        subprocess.run = processes.subprocess.run
+        stack.callback(setattr, subprocess, "run", _run)
         stack.callback(setattr, processes, "subprocess", subprocess)
         yield
 
@@ -82,14 +112,14 @@ def forking():
 def _load(module):
     """Import the service without the collector, whose passes would also make each child copy the memory."""
     gc.disable()
-    importlib.import_module(IMPORTS[module])
+    importlib.import_module(IMPORTS.get(module, module))
     if module == "node":
         importlib.import_module("node.warm_up").warm_up()
     gc.freeze()
     gc.enable()
 
 
-def _fork_for_each_request():
+def _fork_for_each_request(*, waits):
     """Return a request in its child, and None in the server when the tests have ended."""
     for line in sys.stdin:
         with suppress(ChildProcessError):  # Reap ended children only now, so that the caller finds each new one.
@@ -106,28 +136,27 @@ def _fork_for_each_request():
         os.close(ready)
         if not pid:
             return json.loads(line)
-        print(pid, flush=True)
+        print(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) if waits else pid, flush=True)
     return None
 
 
-def _become(module, arguments, folder, environment, log):
-    for path, flags, streams in ((os.devnull, os.O_RDONLY, [0]), (log, os.O_WRONLY | os.O_APPEND, [1, 2])):
-        descriptor = os.open(path, flags)
-        for stream in streams:
-            os.dup2(descriptor, stream)
+def _become(module, arguments, folder, environment, streams):
+    for stream, path in enumerate(streams):
+        descriptor = os.open(path, os.O_WRONLY | os.O_APPEND if stream else os.O_RDONLY)
+        os.dup2(descriptor, stream)
         os.close(descriptor)
     os.chdir(folder)
     os.environ.clear()
     os.environ.update(environment)
     tempfile.tempdir, sys.argv[1:] = None, arguments
     sys.orig_argv = [sys.executable, "-m", module, *arguments]  # A node executes this again to install a snapshot.
-    if module == "node" and Path(log).stat().st_size:
+    if module == "node" and Path(streams[1]).stat().st_size:
         time.sleep(RESTART_S)
-    sys.modules.pop(module if module == "fraud.serve" else f"{module}.__main__", None)
+    sys.modules.pop(module if module in ("fraud.serve", *PROGRAMS) else f"{module}.__main__", None)
     runpy.run_module(module, run_name="__main__", alter_sys=True)
 
 
 if __name__ == "__main__":
     _load(service := sys.argv[1])
-    if request := _fork_for_each_request():
+    if request := _fork_for_each_request(waits=service in PROGRAMS):
         _become(service, *request)
