@@ -60,6 +60,15 @@ def _default_operator():
     use_operator(DEFAULT_OPERATOR)
 
 
+def pytest_addoption(parser):
+    parser.addoption("--lane", choices=lanes.SMALL_LANES, help="import only the test files that use this marker")
+
+
+def pytest_ignore_collect(collection_path, config):
+    lane = config.getoption("lane")
+    return True if lane and collection_path.match("test_*.py") and not lanes.may_have(lane, collection_path) else None
+
+
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_collection_modifyitems(items):
     lanes.mark(items)

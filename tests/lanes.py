@@ -1,8 +1,13 @@
 """Decides in which lane of tests/run a test runs, in which order, and beside which others in one worker."""
 
+import functools
+from pathlib import Path
+
 import pytest
 from xdist.scheduler import LoadFileScheduling
 
+ROOT = Path(__file__).resolve().parents[1]
+SMALL_LANES = ("cluster", "unhurried")
 ONLY_COMPUTE = (
     "tests/ledger/", "tests/simulation/", "tests/ussd_edge/menu/", "tests/payments/", "tests/architecture/",
     "tests/kibubu_shared/tables/", "tests/fraud/simulate/", "tests/kibubu_shared/process/test_kernel_cache.py",
@@ -18,7 +23,7 @@ INSTALLING = (
     "tests/install/test_extras.py",
     "tests/install/deploy/test_images.py",
 )
-# The host test is the longest and slows the other worker, so the tests that follow it here have no tight deadlines.
+# The host tests are the longest and slow the other worker, so the tests that follow them here have no tight deadlines.
 FIRST_CLUSTERS = (
     "tests/hosts/test_manual.py", "tests/connectors/fspiop/", "tests/cluster/profile/",
     *(f"tests/chaos/test_{name}.py" for name in ("platform", "follower_reads", "controls")),
@@ -28,12 +33,23 @@ DAYS, SEEDS = "tests/console/days/", "tests/simulation/test_seeds.py"
 _FIRST, _EARLY, _USUAL, _LATE, _LAST = range(5)
 
 
+@functools.cache
+def may_have(marker, path):
+    """Return whether a test file may use a lane's marker. The small lanes import no other file."""
+    if marker == "unhurried" and path.is_relative_to(ROOT) and str(path.relative_to(ROOT)).startswith(ONLY_COMPUTE):
+        return True
+    return f"mark.{marker}" in path.read_text(encoding="utf-8")
+
+
 def mark(items):
     for item in items:
         if item.nodeid.startswith(ONLY_COMPUTE):
             item.add_marker(pytest.mark.unhurried)
         if item.get_closest_marker("unhurried"):  # It may get almost no processor until the other lanes have ended.
             item.add_marker(pytest.mark.timeout(3_600), append=False)
+        for marker in SMALL_LANES:
+            if not may_have(marker, item.path) and item.get_closest_marker(marker):
+                raise pytest.UsageError(f"{item.nodeid} would run in no lane: write pytest.mark.{marker} in its file")
 
 
 def sort(items):
