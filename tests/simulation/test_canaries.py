@@ -33,7 +33,7 @@ BY_RANDOM_SCHEDULES = {
     "compaction_beyond_durable": ("replication", 1),
     "apply_twice_after_restart": ("anything", 1),
     "truncate_always": ("replication", 4),
-    "commit_to_last_index": ("replication", 3),
+    "commit_to_last_index": ("replication", 6),
     "acknowledgement_to_last_index": ("replication", 3),
     "goes_on_after_failed_sync": ("replication", 2),
     "journal_data_not_synced": ("replication", 1),
