@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import ssl
 from collections.abc import Mapping
+from functools import cache
 from urllib.request import getproxies, proxy_bypass
 
 import aiohttp
@@ -22,7 +23,7 @@ def open_session(
     return aiohttp.ClientSession(
         headers=headers,
         timeout=aiohttp.ClientTimeout(sock_connect=timeout_s, sock_read=timeout_s),
-        connector=aiohttp.TCPConnector(limit=connections, keepalive_timeout=_IDLE_S, ssl=tls or tls_context()),
+        connector=aiohttp.TCPConnector(limit=connections, keepalive_timeout=_IDLE_S, ssl=tls or _shared_context()),
         cookie_jar=aiohttp.DummyCookieJar(),
         proxy=_proxy_for(url) if follows_proxy else None,
     )
@@ -34,6 +35,12 @@ def tls_context() -> ssl.SSLContext:
     if folder and not file:
         return ssl.create_default_context(capath=folder)
     return ssl.create_default_context(cafile=file or certifi.where())
+
+
+@cache
+def _shared_context() -> ssl.SSLContext:
+    """Return the context of all pools that have none of their own. Reading the certificate authorities is slow."""
+    return tls_context()
 
 
 def _proxy_for(url: URL) -> str | None:
