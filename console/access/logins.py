@@ -112,7 +112,7 @@ class Logins:
             member.name, member.is_by_token, member.fingerprint, key, unfinished, is_invited, secrets.token_urlsafe(32)
         )
         with self._records.transaction("logins") as db:
-            db.execute(logins.delete().where(_is_over(now_ns)))
+            db.execute(logins.delete().where(_is_over()), {"now_ns": now_ns})
             oldest_first = sa.select(logins.c.id, logins.c.name, logins.c.number).order_by(logins.c.number)
             alike = db.execute(oldest_first.where(logins.c.is_finished == is_finished)).all()
             own = [one for one in alike if one.name == member.name]
@@ -135,7 +135,7 @@ class Logins:
             return None
         now_ns = self._time_ns()
         with self._records.reading() as db:
-            row = db.execute(sa.select(logins, _is_over(now_ns).label("is_over")).where(_is(session))).first()
+            row = db.execute(_FIND, {"id": _id_of(session), "now_ns": now_ns}).first()
         if row is None:
             return None
         try:
@@ -212,12 +212,15 @@ class Logins:
                 connection.caller.close()
 
 
-def _is_over(now_ns: int) -> sa.ColumnElement[bool]:
+def _is_over() -> sa.ColumnElement[bool]:
     def is_older(column: sa.ColumnElement[int], seconds: float) -> sa.ColumnElement[bool]:
-        return column <= now_ns - int(seconds * 10**9)
+        return column <= sa.bindparam("now_ns", type_=sa.BigInteger) - int(seconds * 10**9)
 
     is_late = ~logins.c.is_finished & is_older(logins.c.began_ns, limits.UNFINISHED_LOGIN_S)
     return is_late | is_older(logins.c.began_ns, limits.LOGIN_S) | is_older(logins.c.used_ns, limits.IDLE_S)
+
+
+_FIND = sa.select(logins, _is_over().label("is_over")).where(logins.c.id == sa.bindparam("id"))  # for each request
 
 
 def _is(session: str) -> sa.ColumnElement[bool]:

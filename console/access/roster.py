@@ -28,6 +28,8 @@ from kibubu_shared.admin.access.console_users import ConsoleUser, ConsoleUserErr
 from kibubu_shared.admin.calls import Caller
 
 _c = disabled_users.c
+_IS_OWN = (_c.name == sa.bindparam("name")) & (_c.invitation_hash == sa.bindparam("invitation_hash"))
+_DISABLED = sa.select(_c.name).where(_IS_OWN | (_c.name == ALL_USERS))
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,8 +119,7 @@ def disable_user(records: Records, member: Member) -> None:
 
 
 def is_disabled(records: Records, member: Member) -> bool:
-    own = (_c.name == member.name) & (_c.invitation_hash == member.person.invitation_hash)
-    return records.scalar(sa.select(_c.name).where(own | (_c.name == ALL_USERS))) is not None
+    return records.scalar(_DISABLED, name=member.name, invitation_hash=member.person.invitation_hash) is not None
 
 
 def are_users_unconfirmed(records: Records) -> bool:

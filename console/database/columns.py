@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any
 
 import sqlalchemy as sa
@@ -73,7 +73,7 @@ def insert_numbered(db: sa.Connection, table: sa.Table, row: Values) -> int:
 
 def insert_new(db: sa.Connection, table: sa.Table, row: Values) -> bool:
     """Insert a row unless it conflicts with a unique key, and return whether it was inserted."""
-    statement = _insert(db, table).values(row).on_conflict_do_nothing()
+    statement = _insert(is_postgres(db), table).values(row).on_conflict_do_nothing()
     return db.execute(statement.execution_options(preserve_rowcount=True)).rowcount == 1
 
 
@@ -91,19 +91,23 @@ def upsert(
     given columns replace the stored values.
     """
     listed = [rows] if isinstance(rows, Mapping) else list(rows)
-    if not listed:
-        return
-    statement, keys = _insert(db, table), table.primary_key.columns.keys()
+    if listed:
+        changed = tuple(name for name in listed[0] if name not in keeping)
+        db.execute(_upsert_statement(is_postgres(db), table, changed, tuple(adding)), listed)
+
+
+@lru_cache  # Building the statement takes longer than running it.
+def _upsert_statement(on_postgres: bool, table: sa.Table, names: tuple[str, ...], adding: tuple[str, ...]) -> sa.Insert:
+    statement, keys = _insert(on_postgres, table), table.primary_key.columns.keys()
     changes = {
         name: table.c[name] + statement.excluded[name] if name in adding else statement.excluded[name]
-        for name in listed[0]
-        if name not in (*keys, *keeping)
+        for name in names
+        if name not in keys
     }
     if changes:
-        db.execute(statement.on_conflict_do_update(index_elements=keys, set_=changes), listed)
-    else:
-        db.execute(statement.on_conflict_do_nothing(), listed)
+        return statement.on_conflict_do_update(index_elements=keys, set_=changes)
+    return statement.on_conflict_do_nothing()
 
 
-def _insert(db: sa.Connection, table: sa.Table) -> postgresql.Insert | sqlite.Insert:
-    return postgresql.insert(table) if is_postgres(db) else sqlite.insert(table)
+def _insert(on_postgres: bool, table: sa.Table) -> postgresql.Insert | sqlite.Insert:
+    return postgresql.insert(table) if on_postgres else sqlite.insert(table)

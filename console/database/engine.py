@@ -133,10 +133,10 @@ class Database:
         with self._writer if self.place is None else nullcontext(), self._begun(is_writing=False) as db:
             yield db
 
-    def rows(self, query: sa.Executable) -> Sequence[AnyRow]:
+    def rows(self, query: sa.Executable, **parameters: object) -> Sequence[AnyRow]:
         """Run one query in a snapshot of its own, or in the thread's open transaction."""
         with self.reading() as db:
-            return db.execute(query).all()
+            return db.execute(query, parameters).all()
 
     def first(self, query: sa.Executable) -> AnyRow | None:
         return next(iter(self.rows(query)), None)
@@ -147,9 +147,9 @@ class Database:
             raise not_found()
         return row
 
-    def scalar(self, query: sa.Executable) -> Any:
+    def scalar(self, query: sa.Executable, **parameters: object) -> Any:
         with self.reading() as db:
-            return db.scalar(query)
+            return db.scalar(query, parameters)
 
     @contextmanager
     def _connected(self) -> Iterator[sa.Connection]:

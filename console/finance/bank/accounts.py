@@ -11,6 +11,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict, replace
 from datetime import date, timedelta
+from functools import cache
 from typing import Any
 
 import sqlalchemy as sa
@@ -32,6 +33,19 @@ _SAME_LINES_MIN = 3  # two bank accounts may get the same amount on the same day
 _NUMBER = re.compile(r"[0-9]{5}")
 _DAY = timedelta(days=1)
 
+# These queries run for each account and day. Building one takes longer than running it.
+_LISTED = (
+    sa.select(bank_accounts.c["name", "first_day", "last_day", "opening_minor", "closing_minor", "closed_day"])
+    .filter_by(currency=sa.bindparam("letters"), is_removed=sa.bindparam("removed"))
+    .order_by(bank_accounts.c.name)
+)
+_line, _amount = bank_lines.c, bank_lines.c.amount_minor
+_ENTRIES = _line.currency == sa.bindparam("letters"), _line.bank_account == sa.bindparam("name"), _line.entry.is_(None)
+_MOVED_AFTER = sa.select(total(_amount)).where(*_ENTRIES, _line.day > sa.bindparam("day"))
+_TURNOVER = sa.select(
+    sa.func.count(), total(sa.case((_amount > 0, _amount))), total(sa.case((_amount < 0, -_amount)))
+).where(*_ENTRIES, _line.day == sa.bindparam("day"))
+
 
 class BankAccounts:
     """The bank accounts of one currency."""
@@ -40,10 +54,7 @@ class BankAccounts:
         self._scope, self._letters = scope, scope.letters
 
     def listed(self, *, removed: bool = False) -> list[BankAccount]:
-        c = bank_accounts.c
-        query = sa.select(c.name, c.first_day, c.last_day, c.opening_minor, c.closing_minor, c.closed_day)
-        own = query.filter_by(currency=self._letters, is_removed=removed).order_by(c.name)
-        return [BankAccount(*row) for row in self._scope.records.rows(own)]
+        return [BankAccount(*row) for row in self._scope.records.rows(_LISTED, letters=self._letters, removed=removed)]
 
     def named(self, name: str) -> BankAccount:
         """Return an account that has not been removed. Raises RefusedError."""
@@ -57,15 +68,13 @@ class BankAccounts:
 
         It is computed back from the closing balance, because most queries are for recent days.
         """
-        query = sa.select(total(bank_lines.c.amount_minor)).where(self._entries(account.name), bank_lines.c.day > day)
-        return account.closing_minor - int(self._scope.records.scalar(query))
+        moved_minor = self._scope.records.scalar(_MOVED_AFTER, letters=self._letters, name=account.name, day=day)
+        return account.closing_minor - int(moved_minor)
 
     def turnover(self, account: BankAccount, day: date) -> tuple[int, int, int]:
         """Return the number of a day's lines, the sum of its credits, and the sum of its debits."""
-        amount = bank_lines.c.amount_minor
-        query = sa.select(sa.func.count(), total(sa.case((amount > 0, amount))), total(sa.case((amount < 0, -amount))))
-        of_day = query.where(self._entries(account.name), bank_lines.c.day == day)
-        ((count, in_minor, out_minor),) = self._scope.records.rows(of_day)
+        rows = self._scope.records.rows(_TURNOVER, letters=self._letters, name=account.name, day=day)
+        ((count, in_minor, out_minor),) = rows
         return count, in_minor, out_minor
 
     def has_whole_day(self, account: BankAccount, day: date) -> bool:
@@ -74,17 +83,9 @@ class BankAccounts:
         Two statements join if their balances agree, even if days are missing between them, and money may have left and
         returned on those days. A statement that was imported during its last day may lack that day's later lines.
         """
-        c = bank_statements.c
-        own = sa.and_(c.currency == self._letters, c.bank_account == account.name)
-        covers = sa.and_(c.first_day <= day, c.last_complete_day >= day)
-        # Without stored periods, a day counts if it has lines and a later day has begun.
-        has_lines = sa.exists().where(self._entries(account.name), bank_lines.c.day == day, bank_lines.c.file.is_(None))
         ended_ns = self._scope.currency.clock.end_ns(day)
-        earlier_release = sa.and_(c.first_day.is_(None), c.time_ns >= ended_ns, has_lines)
-        is_partial = sa.exists().where(own, c.first_day <= day, c.last_complete_day == day - _DAY, c.time_ns < ended_ns)
-        is_continued = sa.exists().where(own, c.first_day == day + _DAY)
-        query = sa.select(sa.or_(sa.exists().where(own, covers | earlier_release), is_partial & is_continued))
-        return bool(self._scope.records.scalar(query))
+        times = {"day": day, "day_before": day - _DAY, "day_after": day + _DAY, "ended_ns": ended_ns}
+        return bool(self._scope.records.scalar(_whole_day_query(), letters=self._letters, name=account.name, **times))
 
     def _entries(self, name: str) -> sa.ColumnElement[bool]:
         c = bank_lines.c
@@ -289,6 +290,20 @@ class BankAccounts:
 
     def _update(self, name: str) -> sa.Update:
         return bank_accounts.update().filter_by(currency=self._letters, name=name)
+
+
+@cache
+def _whole_day_query() -> sa.Executable:
+    c, given = bank_statements.c, sa.bindparam
+    own = sa.and_(c.currency == given("letters"), c.bank_account == given("name"))
+    has_begun, is_imported_later = c.first_day <= given("day"), c.time_ns >= given("ended_ns")
+    covers = sa.and_(has_begun, c.last_complete_day >= given("day"))
+    # Without stored periods, a day counts if it has lines and a later day has begun.
+    has_lines = sa.exists().where(*_ENTRIES, _line.day == given("day"), _line.file.is_(None))
+    earlier_release = sa.and_(c.first_day.is_(None), is_imported_later, has_lines)
+    is_partial = sa.exists().where(own, has_begun, c.last_complete_day == given("day_before"), ~is_imported_later)
+    is_continued = sa.exists().where(own, c.first_day == given("day_after"))
+    return sa.select(sa.or_(sa.exists().where(own, covers | earlier_release), is_partial & is_continued))
 
 
 def _within(statement: Statement) -> sa.ColumnElement[bool]:
