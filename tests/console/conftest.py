@@ -84,7 +84,7 @@ def migrated_postgres(postgres_server, postgres_template):
 def place(request, tmp_path):
     """A new place for the records and the search index. The test runs once on each database."""
     if request.param == "postgresql":
-        needs_tables = {"records", "served"} & {*request.fixturenames}
+        needs_tables = {"records", "serve"} & {*request.fixturenames}
         return request.getfixturevalue("migrated_postgres" if needs_tables else "postgres_place")
     (tmp_path / "data").mkdir(exist_ok=True)
     return tmp_path / "data"
@@ -149,13 +149,15 @@ def database_settings():
 
 
 @pytest.fixture
-def serve(config_file, database_settings):
+def serve(config_file, database_settings, tmp_path, copy_tables):
     """With these lines before and after the usual configuration."""
     made = []
 
     def start(before="", after=""):
         file = config_file.with_name("changed.toml")
         file.write_text(before + config_file.read_text(encoding="utf-8") + after + database_settings, encoding="utf-8")
+        if not database_settings:
+            copy_tables(tmp_path / "data")
         made.append(Served(file))
         return made[-1]
 
@@ -165,9 +167,7 @@ def serve(config_file, database_settings):
 
 
 @pytest.fixture
-def served(serve, tmp_path, database_settings, copy_tables):
-    if not database_settings:
-        copy_tables(tmp_path / "data")
+def served(serve):
     return serve()
 
 

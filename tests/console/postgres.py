@@ -18,6 +18,9 @@ _SETTINGS = ("fsync=off", "full_page_writes=off", "shared_buffers=32MB", "autova
 class Server:
     def __init__(self, folder):
         self._folder, self._numbers = folder, itertools.count()
+        with psycopg.connect(socket_url(folder)) as connection:
+            # Since version 15, the default writes each page to the log, which takes twice as long.
+            self._strategy = "STRATEGY FILE_COPY" if connection.info.server_version >= 150_000 else ""
 
     def run(self, statement):
         with psycopg.connect(socket_url(self._folder), autocommit=True) as connection:
@@ -27,7 +30,7 @@ class Server:
     def database(self, template="template1"):
         """Yield a new database, which is empty unless it copies another."""
         name = f"test{next(self._numbers)}"
-        self.run(f"CREATE DATABASE {name} TEMPLATE {template}")
+        self.run(f"CREATE DATABASE {name} TEMPLATE {template} {self._strategy}")
         try:
             yield Postgres(socket_url(self._folder, name))
         finally:

@@ -72,7 +72,9 @@ def eager(records):
         ("an operator's reversal", "customer", "paid", False), ("refund of a till", "customer", "paid", False),
     ],
 )  # fmt: skip
-async def test_a_payment_counts_once_if_its_money_has_moved_and_stayed(town, way, to, circumstance, counts):
+async def test_a_payment_counts_once_if_its_money_has_moved_and_stayed(
+    town, tmp_path, copy_tables, way, to, circumstance, counts
+):
     await town.play(way, to, circumstance)
     first = next(one for one in town.events() if one.HasField("payment"))
     (friend,) = town.parties([AccountKind.CUSTOMER])
@@ -81,7 +83,8 @@ async def test_a_payment_counts_once_if_its_money_has_moved_and_stayed(town, way
         state="PAYMENT_STATE_DONE", payer_account=first.payment.payer_account, payee_account=friend.account,
         payment={"kind": "PAYMENT_KIND_SEND_MONEY", "amount_minor": 120_000, "currency": "KES"},
     ))  # fmt: skip
-    with closing(eager(Records(None))) as records:
+    copy_tables(tmp_path / "data")
+    with closing(eager(Records(tmp_path / "data"))) as records:
         await monitor(town, records, [*town.pages(), FollowResponse(events=[last])])
         places = place_of(first.position, first.offset), place_of(last.position, 0)
         assert [one.places for one in alerts(records)] == [places] * counts

@@ -1,6 +1,7 @@
 """The banks' position is either right or marked as incomplete, and a signed report never changes."""
 
 import random
+import sqlite3
 from contextlib import closing, suppress
 
 import pytest
@@ -98,9 +99,16 @@ def check_random_days(bank, seed):
     return complete
 
 
-def check_in_memory(seed):
-    with closing(Records(None)) as records, closing(SearchIndex(None, b"key")) as index:
-        return check_random_days(Desk(records, index), seed)
+def check_in_memory(seeds):
+    """Yield the result of each seed. Restoring the empty tables is much quicker than migrating a new database."""
+    with closing(Records(None)) as records, closing(sqlite3.connect(":memory:")) as empty:
+        with records.reading() as db:
+            connection = db.connection.driver_connection
+        connection.backup(empty)
+        for seed in seeds:
+            empty.backup(connection)
+            with closing(SearchIndex(None, b"key")) as index:
+                yield check_random_days(Desk(records, index), seed)
 
 
 def test_the_position_is_right_or_incomplete_on_both_databases(bank):
@@ -108,7 +116,7 @@ def test_the_position_is_right_or_incomplete_on_both_databases(bank):
 
 
 def test_the_position_is_right_or_incomplete_for_random_histories():
-    assert sum(map(check_in_memory, range(25))) > 200
+    assert sum(check_in_memory(range(25))) > 200
 
 
 @pytest.mark.parametrize(
@@ -122,7 +130,7 @@ def test_the_position_is_right_or_incomplete_for_random_histories():
 def test_the_property_notices_a_planted_fault(monkeypatch, owner, name, fault):
     monkeypatch.setattr(owner, name, fault)
     with pytest.raises(AssertionError, match=r"seed \d+"):
-        sum(map(check_in_memory, range(25)))
+        sum(check_in_memory(range(25)))
 
 
 def test_partners_debts_and_unfunded_commission_must_be_covered_too():
