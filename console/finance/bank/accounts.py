@@ -35,7 +35,7 @@ _DAY = timedelta(days=1)
 
 # These queries run for each account and day. Building one takes longer than running it.
 _LISTED = (
-    sa.select(bank_accounts.c["name", "first_day", "last_day", "opening_minor", "closing_minor", "closed_day"])
+    sa.select(*bank_accounts.c["name", "first_day", "last_day", "opening_minor", "closing_minor", "closed_day"])
     .filter_by(currency=sa.bindparam("letters"), is_removed=sa.bindparam("removed"))
     .order_by(bank_accounts.c.name)
 )
