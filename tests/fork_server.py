@@ -12,6 +12,7 @@ import importlib
 import json
 import os
 import runpy
+import signal
 import subprocess
 import sys
 import tempfile
@@ -78,7 +79,7 @@ class Forks:
         if server is None or server.poll() is not None:
             server = subprocess.Popen(
                 [sys.executable, "-m", __name__, module], env=self._environment, cwd=Path(__file__).parents[1],
-                stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
+                stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, process_group=0,
             )  # fmt: skip
             self._servers[module, name] = self._stack.enter_context(server)
         return server
@@ -92,7 +93,7 @@ def _ask(server, request):
         assert answer, f"the fork server of {server.args[-1]} has ended; its error is in the captured stderr"
         return int(answer)
     except BaseException:  # After a test's time-out, the next test must not read this answer.
-        server.kill()
+        os.killpg(server.pid, signal.SIGKILL)
         server.wait()
         raise
 
@@ -129,7 +130,7 @@ def _fork_for_each_request(*, waits):
         # Python warns of a fork beside other threads. Here they are only libraries' threads that free memory.
         with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
             pid = os.fork()
-        if not pid:
+        if not pid and not waits:  # A program stays in the server's group, and is killed with it.
             os.setsid()
         os.close(is_ready)
         os.read(ready, 1)  # From here on, a signal to the child's group reaches it.

@@ -48,16 +48,16 @@ def test_a_new_clone_compiles_nothing(committed, tmp_path):
 @pytest.mark.long
 @pytest.mark.timeout(1_800)
 def test_the_committed_kernels_equal_those_compiled_from_the_sources(committed):
-    """Compiling takes minutes, so it is repeated only if the archive, the kernels' sources or the tools change."""
+    """Compiling takes minutes, so a success holds until the archive, the kernels' sources or the tools change."""
+
+    def compare(_folder):
+        compiled = precompiled.compile_kernels()
+        differing = [name for name in committed | compiled if committed.get(name) != compiled.get(name)]
+        assert not differing, "run `make precompiled`"
+
     tools = ("requirements.lock", "node/warm_up.py", "cluster/kernels.py", kernel_cache.__file__, precompiled.__file__)
     files = (precompiled.ARCHIVE, *of_fraud.SOURCES, *(precompiled.ROOT / name for name in tools))
-    inputs = (sys.version, *(path.read_bytes() for path in files))
-    folder = kept(
-        "reproduced-kernels", inputs, lambda into: precompiled.pack(precompiled.compile_kernels(), into / "xz")
-    )
-    compiled = precompiled.read(folder / "xz")
-    differing = [name for name in committed | compiled if committed.get(name) != compiled.get(name)]
-    assert not differing, "run `make precompiled`"
+    kept("reproduced-kernels", (sys.version, *(path.read_bytes() for path in files)), compare)
 
 
 @pytest.mark.parametrize("name", ["node/wiring.py", f"../{KERNEL}", f"/{KERNEL}", "fraud/__pycache__/serve.pyc"])

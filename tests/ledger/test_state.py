@@ -184,8 +184,8 @@ def test_features_see_only_what_succeeded() -> None:
     assert np.flatnonzero(changed).tolist() == [1, 2]
 
 
-def test_what_was_posted_does_not_stay_among_the_time_outs() -> None:
-    """A till that reserves and posts all day, each with a time-out of a day, needs no more memory than what waits."""
+def test_posted_transfers_free_their_slots() -> None:
+    """A till that reserves and posts all day needs memory only for its open reservations."""
     ledger, waiting = opened(), 256
     for n in range(0, 16 * waiting, 16):
         held = [transfer(1 + 2 * k, 3, 1, 1, flags=PENDING, timeout_s=86_400) for k in range(n, n + 16)]

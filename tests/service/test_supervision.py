@@ -219,7 +219,7 @@ async def test_partner_payment_whose_intent_fails_is_set_aside_and_later_sent_on
     assert [await exchange.claim(), await exchange.claim()] == [[(2, SEND)], []]
 
 
-async def test_broken_history_in_a_batch_of_intents_is_not_retried(node, monkeypatch):
+async def test_broken_history_in_a_batch_of_intents_fails_the_claim_and_drops_no_payment(node, monkeypatch):
     def fail_once(*_, advance=outgoing.advanced):
         monkeypatch.setattr(outgoing, "advanced", advance)
         raise BrokenHistoryError
@@ -229,6 +229,7 @@ async def test_broken_history_in_a_batch_of_intents_is_not_retried(node, monkeyp
     monkeypatch.setattr(outgoing, "advanced", fail_once)
     with pytest.raises(AbortedError, match="internal error"):
         await exchange.claim()
+    assert [await exchange.claim(), await exchange.claim()] == [[(1, SEND)], []]
 
 
 @pytest.mark.parametrize("is_logged", [False, True])

@@ -74,6 +74,7 @@ def main() -> int:
             failed = failed.exceptions[0]
     finally:
         store.close()
+        text_log.close()
     if failed is not None:
         refuse("sms", failed)
     return 0

@@ -103,8 +103,8 @@ class PaymentPipeline:
         if not (self._batches and self._queue.is_locked(account)):
             return False
         _, running = await asyncio.wait(self._batches, timeout=READ_WAIT_S)
-        if running:
-            raise NotAppliedError("a payment of this customer has no outcome yet")
+        if running and self._queue.is_locked(account):
+            raise NotAppliedError("a payment of this customer has no outcome yet; retry with the same ID")
         return True
 
     async def decide(self, order: Order, pin: str, origins: Origins | None = None) -> payments_pb2.Outcome:

@@ -284,7 +284,11 @@ class OutgoingEngine:
         except ServiceError:  # The failed write has returned the unsent payments to the queue.
             raise
         except Exception as error:
-            self._job.report("could not claim a batch, and retries its payments singly", error)
+            try:
+                self._job.report("could not claim a batch, and retries its payments singly", error)
+            except Exception:
+                self._term = 0  # The payments have left the queue, so the next call reads them again.
+                raise
 
         async def alone(one: Standing) -> list[Standing]:
             try:

@@ -15,6 +15,7 @@ from node.service.rpc.errors import QueueFullError
 from tests.service.one_node import PIN, raw
 from tests.service.operations.conftest import shop as shop
 from tests.service.operations.shop import Context, SlowPayee, ending, pay
+from tests.service.street import AbortedError
 
 AMOUNT_MINOR = 5_000
 
@@ -137,4 +138,13 @@ async def test_neither_cancellation_nor_wrong_pin_ends_a_request_that_is_being_p
     async with due.being_scored() as approval:
         assert ending(await shop.decide(due.operation, DECISION_CANCEL, shop.credential)) == "wrong_state"
         assert isinstance(await due.approve(901, "2469"), QueueFullError)
+    await due.check(approval, is_paid=True)
+
+
+async def test_read_of_an_expired_request_does_not_wait_for_a_stuck_approval(shop, due, monkeypatch):
+    monkeypatch.setattr("node.service.payments.pipeline.READ_WAIT_S", 0)
+    async with due.being_scored() as approval:
+        shop.town.pass_time(shop.leader, EXPIRE_S_DEFAULT)
+        with pytest.raises(AbortedError, match="no outcome yet"):
+            await due.get()
     await due.check(approval, is_paid=True)
