@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import shutil
 import subprocess
 import sys
 import threading
@@ -18,11 +19,9 @@ from kibubu.fraud.v1 import fraud_pb2, fraud_pb2_grpc
 from prometheus_client import CollectorRegistry, generate_latest
 
 from fraud.config import FraudConfig
-from fraud.fitting import QUICK
-from fraud.model import SHIPPED, Model, load_model
+from fraud.model import PROTECTION, SHIPPED, Model, load_model
 from fraud.serve import MESSAGE_BYTES_MAX, ROWS_MAX, build_server
 from fraud.simulate import simulate
-from fraud.train import train
 from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
 from node.ledger import features
 
@@ -155,7 +154,7 @@ async def test_the_model_introduces_itself(stub: Stub, model: Model) -> None:
 async def test_models_change_places_and_a_bad_one_changes_nothing(
     stub: Stub, model: Model, registry: CollectorRegistry, tmp_path: Path
 ) -> None:
-    other = another_model(tmp_path / "other")
+    other = shutil.copytree(PROTECTION, tmp_path / "other")
     operator = stub("operator")
     rows = simulate(300, 20, 4).features[:1_000]
 
@@ -218,12 +217,6 @@ async def test_only_an_operator_changes_models(stub: Stub) -> None:
     assert "no model to roll back to" in str(caught.value.details())
 
 
-def another_model(folder: Path) -> Path:
-    source = {"source": "test", "customers": 800, "days": 25, "seed": 2}
-    train(simulate(800, 25, 2), source, 2, folder, QUICK, lambda _: None)
-    return folder
-
-
 async def test_costs_that_come_with_the_question_decide(stub: Stub, model: Model) -> None:
     row = np.zeros((1, COUNT), "<f4")
     row[0, : model.feature_count] = model.card["golden"]["rows"][-1]
@@ -249,7 +242,7 @@ def test_after_the_warm_up_a_call_compiles_nothing() -> None:
     program = """
 import numpy as np
 from fraud import drift, trees
-from fraud.model import SHIPPED, load_model
+from fraud.model import PROTECTION, SHIPPED, load_model
 from fraud.serve import warm_up
 from fraud.slots import Slots
 model = load_model(SHIPPED)
