@@ -242,7 +242,7 @@ def test_after_the_warm_up_a_call_compiles_nothing() -> None:
     program = """
 import numpy as np
 from fraud import drift, trees
-from fraud.model import PROTECTION, SHIPPED, load_model
+from fraud.model import SHIPPED, load_model
 from fraud.serve import warm_up
 from fraud.slots import Slots
 model = load_model(SHIPPED)

@@ -14,8 +14,7 @@ from node.service.payments.stages.risk import RiskCheck
 from node.service.rpc.errors import QueueFullError
 from tests.service.one_node import PIN, raw
 from tests.service.operations.conftest import shop as shop
-from tests.service.operations.shop import Context, SlowPayee, ending, pay
-from tests.service.street import AbortedError
+from tests.service.operations.shop import AbortedError, Context, SlowPayee, ending, pay
 
 AMOUNT_MINOR = 5_000
 
