@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Collection, Iterator, Sequence
-from operator import itemgetter
 
 import numpy as np
 from kibubu.overdraft.v1 import overdraft_pb2 as pb
@@ -20,7 +19,6 @@ from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import AccountKind, Column
 from node.ledger.features import HOUR_NS
 from node.ledger.history import Int64s
-from node.ledger.records import TRANSFER, TransferFlag
 from node.ledger.statuses import TransferCode
 from node.ledger.tiers import NS
 from node.ledger.usage import SIM_SHIFT
@@ -32,9 +30,6 @@ from node.service.records.codecs import NUMBER_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType, RecordVersion, never
 from node.storage.books.ledger_store import LedgerStore
 
-_NOT_MOVED = int(TransferFlag.PENDING | TransferFlag.VOID)
-_NAMES = ("flags", "code", "amount_minor", "credit_account", "reference", "narrative")
-_FIELDS = itemgetter(*map((TRANSFER.names or ()).index, _NAMES))  # faster than reading each field of a NumPy record
 _OWN_CODES = (TransferCode.DEBT, TransferCode.DEBT_FEE)
 TERMS_NARRATIVE, _TERMS_NUMBER = b"Terms %d", re.compile(rb"Terms (\d+)")
 ENTRIES_MAX = 400  # A debt is read on the event loop, so beyond this it grows by only a fee and a repayment a day.
@@ -167,17 +162,12 @@ def read_debt(store: LedgerStore, debt_account: int, clock: Clock) -> Debt:
 
 def changes_of(store: LedgerStore, debt_account: int, clock: Clock) -> Iterator[tuple[DebtChange, int]]:
     """Yield all changes of a debt account, newest first, each with what was owed before it."""
-    left_minor, newest = store.newest_move(debt_account)
-    for transfer in store.history(debt_account, newest):
-        flags, code, amount_minor, credit_account, reference, narrative = _FIELDS(transfer.record.item())
-        if flags & _NOT_MOVED:
-            continue
-        reference = reference if code in _OWN_CODES else 0  # An operator's transfer may have any.
-        amount_minor *= 1 if credit_account == debt_account else -1
+    for move in store.moves(debt_account):
+        amount_minor, code, time_ns = move.amount_minor, move.code, move.timestamp_ns
+        reference = move.reference if code in _OWN_CODES else 0  # An operator's transfer may have any.
         is_fee = amount_minor > 0 and code == TransferCode.DEBT_FEE
-        day = reference + 1 if is_fee and reference else clock.day_number(transfer.timestamp_ns)
-        left_minor -= amount_minor
-        yield DebtChange(day, amount_minor, is_fee, reference, code, transfer.timestamp_ns, narrative), left_minor
+        day = reference + 1 if is_fee and reference else clock.day_number(time_ns)
+        yield DebtChange(day, amount_minor, is_fee, reference, code, time_ns, move.narrative), move.before_minor
 
 
 _NO_DEBT = Debt(())

@@ -41,8 +41,10 @@ from node.storage.books.memtable import Memtable, id_key, id_words
 from node.storage.books.payments_made import (
     PRINCIPALS,
     Batches,
+    Move,
     PaymentMade,
     Step,
+    moves_of,
     payments_made,
     principals_from,
     steps_in,
@@ -437,6 +439,16 @@ class LedgerReader:
         with self._scanned_batches() as batches:
             scanned = [*islice(principals_from(batches, payer, account, newest, since_ns), transfers_max + 1)]
         return [*filter(None, scanned)] if len(scanned) <= transfers_max else None
+
+    def moves(self, account: int) -> Iterator[Move]:
+        """Yield the changes of an account's posted balance, newest first. No transaction stays open between them."""
+        balance_minor, reference = self.newest_move(account)
+        while reference:
+            with self._scanned_batches() as batches:
+                moves, reference = moves_of(batches, account, reference, balance_minor)
+            for move in moves:
+                balance_minor = move.before_minor
+                yield move
 
     @contextmanager
     def _scanned_batches(self, archived_max: float = math.inf) -> Iterator[Batches]:

@@ -1,4 +1,4 @@
-"""Scans an account's history for payments and deposits, several times faster than reading each transfer.
+"""Scans an account's history for payments, deposits and moves, several times faster than reading each transfer.
 
 Every USSD dial does this, so it reads single words from stored batches instead of decoding whole records.
 """
@@ -21,6 +21,9 @@ from node.storage.batch_codec import OpenBatch
 _OFFSET_MASK = (1 << OFFSET_BITS) - 1
 PRINCIPALS, _PENDING = frozenset({int(TransferCode.PRINCIPAL)}), int(TransferFlag.PENDING)
 _LEG = struct.Struct("<16xQQ24x16s16xHH")  # from TRANSFER: debit_account, credit_account, group ID, code, flags
+_MOVE = struct.Struct("<16xQQq32xQ8xHH4x32s")  # from TRANSFER: accounts, amount, reference, code, flags, narrative
+_NOT_MOVED = int(TransferFlag.PENDING | TransferFlag.VOID)
+MOVES_IN_SCAN_MAX = 64
 _LINKS = struct.Struct("<40xQQQ")  # from OUTCOME: debit_previous, credit_previous, original
 _RECORD = struct.Struct("<QQ16xq24xIH15xB")  # from PAYMENT: id_lo, id_hi, amount_minor, first_transfer, kind, reason_2
 _LEG_BYTES, _LINKS_BYTES, _RECORD_BYTES = TRANSFER.itemsize, OUTCOME.itemsize, PAYMENT.itemsize
@@ -68,7 +71,7 @@ def payments_made(
         debit, credit, group, code, flags = _LEG.unpack_from(batch.entry, transfers_at + offset * _LEG_BYTES)
         debit_previous, credit_previous, original = _LINKS.unpack_from(outcomes.data, offset * _LINKS_BYTES)
         if not debit:  # a post or void takes its accounts from the pending transfer
-            debit = _debit_account(batches, original)
+            debit = _fields_at(batches, original)[0]
         elif debit == account and code in codes:
             record = _record(batch.entry[payments_at:transfers_at], group, offset)
             if record is not None:
@@ -99,16 +102,53 @@ def principals_from(batches: Batches, payer: int, account: int, reference: int, 
         offset = reference & _OFFSET_MASK
         debit, credit, _, code, _ = _LEG.unpack_from(batch.entry, transfers_at + offset * _LEG_BYTES)
         debit_previous, credit_previous, original = _LINKS.unpack_from(batch.outcomes.data, offset * _LINKS_BYTES)
-        debit = debit or _debit_account(batches, original)
+        debit = debit or _fields_at(batches, original)[0]
         if debit != account and credit not in (account, 0):
             raise BrokenHistoryError(f"the history of account {account} leads to another account's transfer")
         yield reference if debit == payer and code in PRINCIPALS else 0
         reference = debit_previous if debit == account else credit_previous
 
 
-def _debit_account(batches: Batches, reference: int) -> int:
+class Move(Struct, frozen=True, gc=False):
+    """A change of an account's posted balance."""
+
+    amount_minor: int  # negative for a debit
+    before_minor: int  # the balance before it
+    code: int
+    reference: int  # the transfer's own field, not its place in the log
+    narrative: bytes  # padded with zeros
+    timestamp_ns: int
+
+
+def moves_of(batches: Batches, account: int, at: int, balance_minor: int) -> tuple[list[Move], int]:
+    """Return the account's moves back from the transfer that left this balance, and the next unread transfer or 0.
+
+    The scan ends after a move from or to a zero balance. Most callers need no older move, and it may be archived.
+    """
+    moves: list[Move] = []
+    while at and len(moves) < MOVES_IN_SCAN_MAX:
+        batch, _, transfers_at = batches[at >> OFFSET_BITS]
+        offset = at & _OFFSET_MASK
+        fields = _MOVE.unpack_from(batch.entry, transfers_at + offset * _LEG_BYTES)
+        debit, credit, amount_minor, reference, code, flags, narrative = fields
+        debit_previous, credit_previous, original = _LINKS.unpack_from(batch.outcomes.data, offset * _LINKS_BYTES)
+        if original:  # A post or void may omit the accounts and the amount of its pending transfer.
+            debit, credit, pending_minor, *_ = _fields_at(batches, original)
+            amount_minor = amount_minor or pending_minor
+        if account not in (debit, credit):
+            raise BrokenHistoryError(f"the history of account {account} leads to another account's transfer")
+        at, amount_minor = (debit_previous, -amount_minor) if debit == account else (credit_previous, amount_minor)
+        if not flags & _NOT_MOVED:
+            balance_minor -= amount_minor
+            moves.append(Move(amount_minor, balance_minor, code, reference, narrative, batch.timestamp_ns))
+            if balance_minor in (0, -amount_minor):
+                break
+    return moves, at
+
+
+def _fields_at(batches: Batches, reference: int) -> tuple[Any, ...]:
     batch, _, transfers_at = batches[reference >> OFFSET_BITS]
-    return int(_LEG.unpack_from(batch.entry, transfers_at + (reference & _OFFSET_MASK) * _LEG_BYTES)[0])
+    return _MOVE.unpack_from(batch.entry, transfers_at + (reference & _OFFSET_MASK) * _LEG_BYTES)
 
 
 def _record(section: Any, payment_id: bytes, first_transfer: int) -> tuple[int, ...] | None:

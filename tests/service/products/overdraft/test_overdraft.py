@@ -286,14 +286,14 @@ async def test_debt_in_an_unreadable_archive_stops_no_other_debt_or_payment(worl
     for one in (me, other):
         await world.pay(one, 130_000)
     payments = [world.confirmed(one, 10_000) for one in (me, other)]
-    lost, history = (await world.of(me)).debt_account_number, world.bank.store.history
+    lost, moves = (await world.of(me)).debt_account_number, world.bank.store.moves
 
-    def readable_history(account: int, reference: int):
+    def readable_moves(account: int):
         if account == lost:
             raise ArchiveError("the archive is not mounted")
-        return history(account, reference)
+        return moves(account)
 
-    monkeypatch.setattr(world.bank.store, "history", readable_history)
+    monkeypatch.setattr(world.bank.store, "moves", readable_moves)
     assert [one.status_name for one in await asyncio.gather(*map(world.make, payments))] == [SHORT, "ok"]
     world.town.fund([(me.account, 100), (other.account, 1_300)])
     await world.days_pass(1)
