@@ -104,7 +104,7 @@ class PaymentPipeline:
             return False
         _, running = await asyncio.wait(self._batches, timeout=READ_WAIT_S)
         if running and self._queue.is_locked(account):
-            raise NotAppliedError("a payment of this customer has no outcome yet; retry with the same ID")
+            raise NotAppliedError("a payment of this customer has no outcome yet; try again")
         return True
 
     async def decide(self, order: Order, pin: str, origins: Origins | None = None) -> payments_pb2.Outcome:

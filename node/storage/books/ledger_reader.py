@@ -441,7 +441,7 @@ class LedgerReader:
         return [*filter(None, scanned)] if len(scanned) <= transfers_max else None
 
     def moves(self, account: int) -> Iterator[Move]:
-        """Yield the changes of an account's posted balance, newest first. No transaction stays open between them."""
+        """Yield the changes of an account's posted balance, newest first. No LMDB transaction stays open."""
         balance_minor, reference = self.newest_move(account)
         while reference:
             with self._scanned_batches() as batches:

@@ -23,7 +23,7 @@ PRINCIPALS, _PENDING = frozenset({int(TransferCode.PRINCIPAL)}), int(TransferFla
 _LEG = struct.Struct("<16xQQ24x16s16xHH")  # from TRANSFER: debit_account, credit_account, group ID, code, flags
 _MOVE = struct.Struct("<16xQQq32xQ8xHH4x32s")  # from TRANSFER: accounts, amount, reference, code, flags, narrative
 _NOT_MOVED = int(TransferFlag.PENDING | TransferFlag.VOID)
-MOVES_IN_SCAN_MAX = 64
+MOVES_IN_SCAN_MAX = 64  # Callers on the event loop can yield only between two scans.
 _LINKS = struct.Struct("<40xQQQ")  # from OUTCOME: debit_previous, credit_previous, original
 _RECORD = struct.Struct("<QQ16xq24xIH15xB")  # from PAYMENT: id_lo, id_hi, amount_minor, first_transfer, kind, reason_2
 _LEG_BYTES, _LINKS_BYTES, _RECORD_BYTES = TRANSFER.itemsize, OUTCOME.itemsize, PAYMENT.itemsize
@@ -123,7 +123,7 @@ class Move(Struct, frozen=True, gc=False):
 def moves_of(batches: Batches, account: int, at: int, balance_minor: int) -> tuple[list[Move], int]:
     """Return the account's moves back from the transfer that left this balance, and the next unread transfer or 0.
 
-    The scan ends after a move from or to a zero balance. Most callers need no older move, and it may be archived.
+    The scan ends early after a move from or to a zero balance, because older ones may be archived and not needed.
     """
     moves: list[Move] = []
     while at and len(moves) < MOVES_IN_SCAN_MAX:
@@ -147,6 +147,7 @@ def moves_of(batches: Batches, account: int, at: int, balance_minor: int) -> tup
 
 
 def _fields_at(batches: Batches, reference: int) -> tuple[Any, ...]:
+    """Return a transfer's `_MOVE` fields, which begin with its debit account."""
     batch, _, transfers_at = batches[reference >> OFFSET_BITS]
     return _MOVE.unpack_from(batch.entry, transfers_at + (reference & _OFFSET_MASK) * _LEG_BYTES)
 

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from node.ledger.layout import PENDING, POST, VOID
-from node.storage.books.payments_made import MOVES_IN_SCAN_MAX
+from node.storage.books.payments_made import MOVES_IN_SCAN_MAX, Batches
 from tests.ledger.building import commands_entry, create, transfer, transfers_entry
 from tests.storage.stores import open_store, write
 
@@ -32,4 +32,14 @@ def test_moves_are_the_posted_amounts_with_their_balances(tmp_path, opening_mino
         if number == 2 * MOVES_IN_SCAN_MAX:
             store.checkpoint(wait=True)
     assert [(one.amount_minor, one.before_minor) for one in store.moves(2)] == expected[::-1]
+    store.close()
+
+
+def test_no_batch_beyond_a_zero_balance_is_read_in_advance(tmp_path, monkeypatch):
+    store, read, load = open_store(tmp_path), [], Batches.__missing__
+    write(store, commands_entry([create(), create()]))
+    for number, accounts in enumerate([(1, 2), (2, 1), (1, 2)], 1):
+        write(store, transfers_entry([transfer(number, *accounts, 5)]))
+    monkeypatch.setattr(Batches, "__missing__", lambda batches, at: read.append(at) or load(batches, at))
+    assert [len(read) for _ in store.moves(2)] == [1, 2, 3]
     store.close()
