@@ -9,8 +9,6 @@ import sys
 from functools import partial
 from typing import cast
 
-import grpc
-import uvloop
 from grpc_health.v1 import health, health_pb2
 from grpc_reflection.v1alpha import reflection
 from prometheus_client import GC_COLLECTOR, PLATFORM_COLLECTOR, PROCESS_COLLECTOR, CollectorRegistry, Gauge
@@ -22,6 +20,7 @@ from kibubu_shared.process.hsm import HsmPinError
 from kibubu_shared.process.key_formats import MASTER_KEY_SETTING
 from kibubu_shared.process.logs import log_refusal
 from kibubu_shared.process.reloading import Reloader
+from kibubu_shared.process.serving_loop import ServingLoop
 from kibubu_shared.process.settings import host_and_port
 from kibubu_shared.process.start import MetricsPage, serve_metrics
 from kibubu_shared.process.tuning import freeze_startup_objects
@@ -47,6 +46,7 @@ from node.service.rpc.auth import STREAMS_SERVICE, RoleChecks, load_server_crede
 from node.service.rpc.metrics import EngineCollector, NodeMetrics, RateMeter, StorageCollector
 from node.service.rpc.raft_waits import AppliedSignal, transfer_leadership
 from node.service.rpc.roles import ROLES_BY_SERVICE
+from node.service.rpc.server import NodeServer
 from node.service.settings.key_checks import KeyFile, MasterKeyCheck, PinKeyCheck, PinKeyRunner
 from node.service.settings.key_files import KeyFileError, hsm_of, note_master_key, read_master_keys
 from node.service.settings.revoked_certificates import RefusedCertificates
@@ -182,7 +182,7 @@ class Node:
         await asyncio.to_thread(self._snapshots.close)
         await asyncio.to_thread(self._store.close)
 
-    def _build_server(self, fraud: FraudClient | None) -> grpc.aio.Server:
+    def _build_server(self, fraud: FraudClient | None) -> NodeServer:
         config, engine, store = self._config, self._engine, self._store
         around = Surroundings(
             store, engine, engine.time_ns, self._tariffs, self._pin_key, self._metrics, fraud, self._applied,
@@ -191,7 +191,7 @@ class Node:
         )  # fmt: skip
         self._services = services = Services(config, around)
         guard, admission, pipeline = services.guard, services.admission, services.pipeline
-        server = grpc.aio.server(options=server_options())
+        server = NodeServer(server_options(), self._die)
         is_withdrawn, distrusts = RefusedCertificates(store), self._tls.distrusts
         checked = RoleChecks(server, lambda caller: is_withdrawn(caller) or distrusts(caller), services.edges)
         services.add_to(checked)
@@ -203,6 +203,7 @@ class Node:
         )  # fmt: skip
         reflector = reflection.aio.ReflectionServicer((*ROLES_BY_SERVICE, STREAMS_SERVICE))
         add_servicers(checked, self._admin, self._health, reflector)
+        server.queue_separately(checked.paths)
         credentials = load_server_credentials(config.tls.ca, config.tls.cert, config.tls.key)
         if server.add_secure_port(config.api_address, credentials) == 0:
             raise OSError(f"listen.api: cannot listen on {config.api_address}")
@@ -279,7 +280,7 @@ def run(config: NodeConfig) -> int:
     """Run a node until SIGTERM. Return 0 after a clean stop, or 2 for a bad configuration or data folder."""
     sys.setswitchinterval(_SWITCH_INTERVAL_S)
     try:
-        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        with asyncio.Runner(loop_factory=ServingLoop) as runner:
             return runner.run(_run(config))
     except (ForeignDataError, RaftLogError, SnapshotError, BrokenHistoryError) as error:
         log_refusal("node", f"{error} (for remedies, see docs/operate/troubleshooting.md)")

@@ -1,7 +1,7 @@
-"""The event loop of the HTTP servers, which accepts waiting connections together.
+"""The servers' event loop, which takes waiting connections and gRPC events together.
 
-uvloop accepts one connection in each iteration. An iteration of a busy server takes tens of milliseconds, so new
-clients would wait for seconds while the connected ones are served.
+uvloop accepts one connection in each iteration, and gRPC reads one wake-up signal. An iteration of a busy server takes
+tens of milliseconds, so clients would wait for seconds.
 """
 
 from __future__ import annotations
@@ -10,14 +10,22 @@ import asyncio
 import contextlib
 import socket
 from collections.abc import Callable
-from typing import Any, cast
+from typing import Any, TypeVarTuple, cast
 
 import uvloop
 
 ACCEPTS_IN_ITERATION_MAX = 128  # so that a burst of connections does not delay the requests in progress
+_SIGNALS_READ_MAX = 4_096
+_Arguments = TypeVarTuple("_Arguments")
 
 
 class ServingLoop(uvloop.Loop):
+    def add_reader(self, fd: Any, callback: Callable[[*_Arguments], Any], *args: *_Arguments) -> None:
+        if getattr(getattr(callback, "func", None), "__qualname__", "") == "PollerCompletionQueue._handle_events":
+            super().add_reader(fd, _handle_grpc_events, fd, callback)
+        else:
+            super().add_reader(fd, callback, *args)
+
     async def create_server(
         self, protocol_factory: Callable[[], asyncio.BaseProtocol], *address: Any, **options: Any
     ) -> asyncio.Server:
@@ -42,3 +50,13 @@ class ServingLoop(uvloop.Loop):
 
         server = cast("asyncio.Server", await super().create_server(on_accepted, *address, **options))
         return server
+
+
+def _handle_grpc_events(signals: socket.socket, handle_all: Callable[..., object]) -> None:
+    """Empty the socket to which gRPC's thread writes a byte for each event. A few hundred bytes block that thread.
+
+    The bytes are read first, so that no event is left without its signal.
+    """
+    with contextlib.suppress(BlockingIOError):  # The loop of another thread has read them.
+        signals.recv(_SIGNALS_READ_MAX)
+    handle_all()

@@ -31,13 +31,14 @@ from node.service.rpc.audit import Actor, write_for
 from node.service.rpc.edge_limits import EdgeLimiter
 from node.service.rpc.errors import NOT_APPLIED_KEY
 from node.service.rpc.roles import BUSINESS, STAFF, roles_allowed
+from node.service.rpc.server import NodeServer
 
 _log = logging.getLogger("kibubu.service")
 SPIFFE_PREFIX = "spiffe://kibubu/"
 MESSAGE_BYTES_MAX = BATCH_TRANSFERS_MAX * TRANSFER.itemsize + 64 * 1_024
 STREAMS_PER_CONNECTION_MAX = 1_024
-# How many calls, across all connections, may wait for a busy event loop before gRPC cancels further ones. By default
-# gRPC starts cancelling at random from 1,000 calls, which is fewer than one connection may send.
+# How many calls of one method, from all connections, may wait for a busy event loop before gRPC cancels further ones.
+# By default gRPC starts cancelling at random from 1,000 calls, which is fewer than one connection may send.
 CALLS_ARRIVED_MAX = 3 * STREAMS_PER_CONNECTION_MAX
 PERSONS = STAFF | {"operator", "auditor", BUSINESS}  # the other roles belong to processes
 # These act on one node and write no log entry, so the node's own log names the person.
@@ -110,18 +111,20 @@ class RoleChecks:
     """
 
     def __init__(
-        self, server: grpc.aio.Server, is_refused: Callable[[AuthContext], bool] = lambda shown: False,
+        self, server: NodeServer, is_refused: Callable[[AuthContext], bool] = lambda shown: False,
         edges: EdgeLimiter | None = None,
     ) -> None:  # fmt: skip
         self._server = server
         self._is_refused, self._edges = is_refused, edges or EdgeLimiter()
+        self.paths = [*STREAMED]  # of all methods that were added
 
     def add_generic_rpc_handlers(self, handlers: Sequence[grpc.GenericRpcHandler]) -> None:
         checked = (_Checked(handler, self._is_refused, self._edges) for handler in handlers)
         self._server.add_generic_rpc_handlers(tuple(checked))
 
     def add_registered_method_handlers(self, service_name: str, method_handlers: Mapping[str, Any]) -> None:
-        """Do nothing, because the generic handlers contain the same methods."""
+        """Note only the paths, because the generic handlers contain the same methods."""
+        self.paths += (f"/{service_name}/{method}" for method in method_handlers)
 
 
 @dataclass(eq=False)

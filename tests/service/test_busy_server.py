@@ -1,0 +1,119 @@
+"""A busy node has few iterations of its event loop, so each one must serve many of the waiting calls."""
+
+import asyncio
+import select
+import socket
+import time
+from collections import Counter
+from contextlib import asynccontextmanager
+
+import grpc
+import pytest
+import uvloop
+
+from kibubu_shared.process.serving_loop import ServingLoop
+from node.service.rpc.auth import server_options
+from node.service.rpc.server import ACCEPTS_IN_ITERATION_MAX, NodeServer
+
+PAY, CHECK = "/a.Service/Pay", "/a.Service/Check"
+
+
+@asynccontextmanager
+async def serving(handler, paths=(PAY, CHECK), on_failure=pytest.fail):
+    """Yield a server, and a channel whose calls need no event loop."""
+    server, method = NodeServer(server_options(), on_failure), grpc.unary_unary_rpc_method_handler(handler)
+    server.add_generic_rpc_handlers(
+        [grpc.method_handlers_generic_handler("a.Service", {"Pay": method, "Check": method})]
+    )
+    server.queue_separately(paths)
+    with grpc.insecure_channel(f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}") as channel:
+        await server.start()
+        try:
+            await asyncio.to_thread(channel.unary_unary(CHECK), b"connect")
+            yield server, channel
+        finally:
+            await server.stop(None)
+
+
+async def echo(request, _):
+    return request
+
+
+async def iterations_of_a_burst(paths):
+    """Return the iteration in which each of 60 payments was handled, and that of a check which was sent after them."""
+    handled, iteration = {}, 0
+
+    async def note(request, _):
+        handled[request] = iteration
+        return request
+
+    async with serving(note, paths) as (_, channel):
+        calls = [channel.unary_unary(PAY).future(b"%d" % number) for number in range(60)]
+        calls.append(channel.unary_unary(CHECK).future(b"check"))
+        with pytest.raises(grpc.RpcError, match="metadata"):  # gRPC itself refuses it, after it has read the others.
+            channel.unary_unary(CHECK)(b"", metadata=[("large", "x" * 50_000)], timeout=60)
+        while not all(one.done() for one in calls):
+            time.sleep(0.005)
+            await asyncio.sleep(0)
+            iteration += 1
+        return [handled[one.result()] for one in calls]
+
+
+async def test_a_burst_is_accepted_together_and_another_method_does_not_wait_behind_it():
+    *payments, check = await iterations_of_a_burst((PAY, CHECK))
+    assert check < max(payments)
+    assert max(Counter(payments).values()) >= ACCEPTS_IN_ITERATION_MAX
+
+
+async def test_grpc_alone_needs_several_iterations_for_each_call():
+    """If this fails with a newer gRPC, NodeServer may no longer be needed."""
+    *payments, check = await iterations_of_a_burst(())
+    assert check > 2 * len(payments)
+
+
+async def test_a_stopping_server_answers_its_calls_and_leaves_no_task():
+    arrived, may_answer, before = asyncio.Event(), asyncio.Event(), asyncio.all_tasks()
+
+    async def answer_later(request, _):
+        if request == b"pay":
+            arrived.set()
+            await may_answer.wait()
+        return request
+
+    async with serving(answer_later) as (server, channel):
+        call = channel.unary_unary(PAY).future(b"pay")
+        await arrived.wait()
+        asyncio.get_running_loop().call_later(0.05, may_answer.set)
+        await server.stop(60)
+        assert call.result() == b"pay"
+    await asyncio.gather(*asyncio.all_tasks() - before)
+
+
+async def test_a_failure_to_accept_is_reported():
+    failures = asyncio.Queue()
+    async with serving(echo, on_failure=failures.put_nowait) as (server, channel):
+        server._server._request_registered_call = lambda _: 1 / 0
+        assert await asyncio.to_thread(channel.unary_unary(PAY), b"last") == b"last"
+        assert isinstance(await failures.get(), ZeroDivisionError)
+
+
+@pytest.mark.parametrize(("base", "is_emptied"), [(ServingLoop, True), (uvloop.Loop, False)])
+def test_one_iteration_reads_all_of_grpcs_signals(base, is_emptied):
+    readers = []
+
+    class Loop(base):
+        def add_reader(self, source, callback):
+            readers.append(callback)
+
+    async def signal_often():
+        async with grpc.aio.insecure_channel("127.0.0.1:1"):  # It never connects, but binds gRPC to this loop.
+            signals, thread = socket.socketpair()
+            with signals, thread:
+                thread.send(bytes(300))
+                base.add_reader(loop := asyncio.get_running_loop(), signals, *readers)
+                for _ in range(3):
+                    await asyncio.sleep(0)
+                loop.remove_reader(signals)
+                return not select.select([signals], [], [], 0)[0]
+
+    assert uvloop.run(signal_often(), loop_factory=Loop) == is_emptied
