@@ -8,6 +8,7 @@ import random
 import shutil
 from pathlib import Path
 
+import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -238,6 +239,7 @@ def random_batch(chance: random.Random, sent: list[Records], ids_total: int) -> 
 def test_long_random_histories(tmp_path: Path, seed: int) -> None:
     chance = random.Random(seed)
     game = Play(tmp_path, checkpoint_transfers_max=700)
+    rows_max = 0
     for _ in range(60):
         batch = random_batch(chance, game.sent[-4_000:], 40_000)
         if batch:
@@ -246,11 +248,12 @@ def test_long_random_histories(tmp_path: Path, seed: int) -> None:
             found = [chance.choice(chances) if may_be_scored(record) else FraudDecision.NOT_SCORED for record in batch]
             scored = chance.random() < 0.5
             game.twins.transfers(decided(batch, found) if scored else batch, scored=scored)
+            rows_max = max(rows_max, np.count_nonzero(game.twins.plain.state.pending.table_rows[:, 0]))
         game.twins.wait(chance.choice([1, SECOND // 3, SECOND]))
         what = chance.random()
         if what < 0.3:
             game.step(chance.choice(["write", "written", "crash", "restart", "no_op"]))
         elif what < 0.4:
             game.step("flags", chance.randint(ISSUANCE, FREE), chance.choice([0, 1, 1, 2]))
-    assert len(game.twins.plain.history.ended) + len(game.twins.plain.state.pending.records_from(0)) > 128
+    assert rows_max > 128
     game.end()
