@@ -1,13 +1,14 @@
 """Decides in which lane of tests/run a test runs, in which order, and beside which others in one worker."""
 
 import functools
+import inspect
 from pathlib import Path
 
 import pytest
 from xdist.scheduler import LoadFileScheduling
 
 ROOT = Path(__file__).resolve().parents[1]
-SMALL_LANES = ("cluster", "unhurried")
+SMALL_LANES = ("cluster", "alone", "unhurried")
 ONLY_COMPUTE = (
     "tests/ledger/", "tests/simulation/", "tests/ussd_edge/menu/", "tests/payments/", "tests/architecture/",
     "tests/kibubu_shared/tables/", "tests/fraud/simulate/", "tests/kibubu_shared/process/test_kernel_cache.py",
@@ -23,14 +24,8 @@ INSTALLING = (
     "tests/install/test_extras.py",
     "tests/install/deploy/test_images.py",
 )
-# The host tests are the longest and slow the other worker, so the tests that follow them here have no tight deadlines.
-FIRST_CLUSTERS = (
-    "tests/hosts/test_manual.py", "tests/connectors/fspiop/", "tests/cluster/profile/",
-    *(f"tests/chaos/test_{name}.py" for name in ("platform", "follower_reads", "controls")),
-    "tests/cluster/test_personal_data.py", "tests/cluster/test_tutorial.py", "tests/released/",
-)  # fmt: skip
 DAYS, SEEDS = "tests/console/days/", "tests/simulation/test_seeds.py"
-_FIRST, _EARLY, _USUAL, _LATE, _LAST = range(5)
+_FIRST, _USUAL, _LATE, _LAST = range(4)
 
 
 @functools.cache
@@ -43,9 +38,12 @@ def may_have(marker, path):
 
 def mark(items):
     for item in items:
-        if item.nodeid.startswith(ONLY_COMPUTE):
+        has_deadlines = inspect.iscoroutinefunction(item.obj)  # Its event loop runs on the real clock.
+        if item.nodeid.startswith(ONLY_COMPUTE) and not has_deadlines:
             item.add_marker(pytest.mark.unhurried)
         if item.get_closest_marker("unhurried"):  # It may get almost no processor until the other lanes have ended.
+            if has_deadlines:
+                raise pytest.UsageError(f"{item.nodeid} is asynchronous, so it cannot be unhurried")
             item.add_marker(pytest.mark.timeout(3_600), append=False)
         for marker in SMALL_LANES:
             if not may_have(marker, item.path) and item.get_closest_marker(marker):
@@ -64,8 +62,6 @@ def _turn(item):
     name = item.nodeid
     if name.startswith(INSTALLING):
         return (_FIRST,) if item.get_closest_marker("unhurried") else (_LAST,)
-    if name.startswith(FIRST_CLUSTERS) and item.get_closest_marker("cluster"):
-        return _EARLY, [name.startswith(path) for path in FIRST_CLUSTERS].index(True)
     if name.startswith(DAYS):
         return (
             _LATE,

@@ -26,12 +26,12 @@ def test_each_test_is_in_one_lane(tmp_path):
     assert run(tmp_path) == 0
     commands = (tmp_path / "lanes").read_text().splitlines()
     assert not [one for one in commands if "tests/" in one], "markers alone choose a lane's tests"
-    for marks in itertools.product(["(long)"], ["cluster", "not cluster"], ["unhurried", "not unhurried"]):
+    for marks in itertools.product(["(long)"], *([one, f"not {one}"] for one in lanes.SMALL_LANES)):
         assert sum(set(one.rpartition(" -m ")[2].split(" and ")) <= set(marks) for one in commands) == 1
 
 
 def test_the_lanes_name_only_existing_tests():
-    named = (*lanes.ONLY_COMPUTE, *lanes.INSTALLING, *lanes.FIRST_CLUSTERS, lanes.DAYS, lanes.SEEDS)
+    named = (*lanes.ONLY_COMPUTE, *lanes.INSTALLING, lanes.DAYS, lanes.SEEDS)
     assert [path for path in named if not (RUN.parents[1] / path).exists()] == []
 
 
@@ -41,7 +41,7 @@ def test_the_days_of_one_database_go_to_one_worker():
     assert first == second != third
 
 
-@pytest.mark.parametrize("lane", ["not?unhurried", "unhurried?and?not?cluster", "loadfile*"])
+@pytest.mark.parametrize("lane", ["not?unhurried", "unhurried?and?not?cluster", "and?alone", "loadfile*"])
 @pytest.mark.parametrize("status", [1, 139])
 def test_a_failure_or_a_crash_fails_the_run(tmp_path, lane, status):
     assert run(tmp_path, lane, status) == 1

@@ -1,7 +1,4 @@
-"""Every page of the operator's manual, followed word for word on hosts of the test's own.
-
-The two sites run one after the other, because each site's steady load would prolong the other's.
-"""
+"""Every page of the operator's manual, followed word for word on hosts of the test's own."""
 
 import pytest
 
@@ -34,6 +31,7 @@ def _follow(site, *pages):
 
 @pytest.mark.long
 @pytest.mark.cluster
+@pytest.mark.alone
 @pytest.mark.timeout(1_800)
 def test_a_new_cluster_is_installed_and_operated(site):
     _follow(site, *years.PAGES)
@@ -41,6 +39,7 @@ def test_a_new_cluster_is_installed_and_operated(site):
 
 @pytest.mark.long
 @pytest.mark.cluster
+@pytest.mark.alone
 @pytest.mark.timeout(1_800)
 def test_an_old_release_is_upgraded_and_gets_more_services(site):
     if not software.has_release():

@@ -19,6 +19,7 @@ from kibubu_shared.admin.layout import Layout
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(900)]
 
 
+@pytest.mark.alone
 def test_nothing_is_lost_or_doubled_when_everything_runs_at_once(tmp_path) -> None:
     choice = chosen((SOAK,))
     if choice.skipped:

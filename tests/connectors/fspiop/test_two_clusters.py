@@ -32,7 +32,7 @@ from tests.cluster.command import kibubu
 from tests.cluster.phone import balance_minor, wait_for
 from tests.connectors.fspiop import manual
 
-pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.alone, pytest.mark.timeout(900)]
 PHONES = [customer.value for customer in CUSTOMERS]
 PAUSE_S, PAYMENTS_BETWEEN_FAULTS = 0.1, 30
 
