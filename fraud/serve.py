@@ -34,6 +34,7 @@ from kibubu_client.channels import server_credentials
 from kibubu_client.tls_source import source_of
 from kibubu_shared.process.certificates import note_certificate
 from kibubu_shared.process.config import ConfigError
+from kibubu_shared.process.grpc_server import GrpcServer
 from kibubu_shared.process.logs import log_refusal
 from kibubu_shared.process.observability import start_observability
 from kibubu_shared.process.payment_tracing import TRACER
@@ -300,7 +301,7 @@ class FraudServicer(fraud_pb2_grpc.FraudServiceServicer):
 
 def build_server(
     config: FraudConfig, model: Model, registry: CollectorRegistry, *older: Model
-) -> tuple[grpc.aio.Server, health.aio.HealthServicer, int]:
+) -> tuple[GrpcServer, health.aio.HealthServicer, int]:
     """Create the gRPC server, and return it with its health service and port. Raises OSError if it cannot listen."""
     options = [
         ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
@@ -311,7 +312,8 @@ def build_server(
         # allows the pings that kibubu_client/channels.py sends
         ("grpc.http2.min_ping_interval_without_data_ms", 5_000),
     ]
-    server, slots = grpc.aio.server(options=options), Slots(model, *older)
+    server = GrpcServer(options, lambda error: sys.exit(f"cannot accept calls: {error!r}"))
+    slots = Slots(model, *older)
     servicer = FraudServicer(slots, Metrics(registry, slots), source_of(config).distrusts)
     fraud_pb2_grpc.add_FraudServiceServicer_to_server(servicer, server)
     health_servicer = health.aio.HealthServicer()

@@ -16,6 +16,7 @@ from prometheus_client import GC_COLLECTOR, PLATFORM_COLLECTOR, PROCESS_COLLECTO
 from kibubu_client.tls_source import source_of
 from kibubu_shared.process.certificates import note_certificate
 from kibubu_shared.process.config import ConfigError
+from kibubu_shared.process.grpc_server import GrpcServer
 from kibubu_shared.process.hsm import HsmPinError
 from kibubu_shared.process.key_formats import MASTER_KEY_SETTING
 from kibubu_shared.process.logs import log_refusal
@@ -46,7 +47,6 @@ from node.service.rpc.auth import STREAMS_SERVICE, RoleChecks, load_server_crede
 from node.service.rpc.metrics import EngineCollector, NodeMetrics, RateMeter, StorageCollector
 from node.service.rpc.raft_waits import AppliedSignal, transfer_leadership
 from node.service.rpc.roles import ROLES_BY_SERVICE
-from node.service.rpc.server import NodeServer
 from node.service.settings.key_checks import KeyFile, MasterKeyCheck, PinKeyCheck, PinKeyRunner
 from node.service.settings.key_files import KeyFileError, hsm_of, note_master_key, read_master_keys
 from node.service.settings.revoked_certificates import RefusedCertificates
@@ -182,7 +182,7 @@ class Node:
         await asyncio.to_thread(self._snapshots.close)
         await asyncio.to_thread(self._store.close)
 
-    def _build_server(self, fraud: FraudClient | None) -> NodeServer:
+    def _build_server(self, fraud: FraudClient | None) -> GrpcServer:
         config, engine, store = self._config, self._engine, self._store
         around = Surroundings(
             store, engine, engine.time_ns, self._tariffs, self._pin_key, self._metrics, fraud, self._applied,
@@ -191,7 +191,7 @@ class Node:
         )  # fmt: skip
         self._services = services = Services(config, around)
         guard, admission, pipeline = services.guard, services.admission, services.pipeline
-        server = NodeServer(server_options(), self._die)
+        server = GrpcServer(server_options(), self._die)
         is_withdrawn, distrusts = RefusedCertificates(store), self._tls.distrusts
         checked = RoleChecks(server, lambda caller: is_withdrawn(caller) or distrusts(caller), services.edges)
         services.add_to(checked)
@@ -203,7 +203,7 @@ class Node:
         )  # fmt: skip
         reflector = reflection.aio.ReflectionServicer((*ROLES_BY_SERVICE, STREAMS_SERVICE))
         add_servicers(checked, self._admin, self._health, reflector)
-        server.queue_separately(checked.paths)
+        server.register(checked.paths)
         credentials = load_server_credentials(config.tls.ca, config.tls.cert, config.tls.key)
         if server.add_secure_port(config.api_address, credentials) == 0:
             raise OSError(f"listen.api: cannot listen on {config.api_address}")

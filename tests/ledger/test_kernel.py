@@ -15,8 +15,10 @@ from hypothesis import strategies as st
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountFlag
+from node.ledger.layout import P_STATE
 from node.ledger.records import AMOUNT_MINOR_MAX, Records, TransferFlag
 from node.ledger.statuses import FraudDecision
+from node.ledger.tables import PENDING_TABLE_MIN
 from tests.ledger.building import KES, USD, command, decided, transfer
 from tests.ledger.model import ID_MAX, Account, Model
 from tests.ledger.twins import Twins
@@ -248,12 +250,12 @@ def test_long_random_histories(tmp_path: Path, seed: int) -> None:
             found = [chance.choice(chances) if may_be_scored(record) else FraudDecision.NOT_SCORED for record in batch]
             scored = chance.random() < 0.5
             game.twins.transfers(decided(batch, found) if scored else batch, scored=scored)
-            rows_max = max(rows_max, np.count_nonzero(game.twins.plain.state.pending.table_rows[:, 0]))
+            rows_max = max(rows_max, np.count_nonzero(game.twins.plain.state.pending.table_rows[:, P_STATE]))
         game.twins.wait(chance.choice([1, SECOND // 3, SECOND]))
         what = chance.random()
         if what < 0.3:
             game.step(chance.choice(["write", "written", "crash", "restart", "no_op"]))
         elif what < 0.4:
             game.step("flags", chance.randint(ISSUANCE, FREE), chance.choice([0, 1, 1, 2]))
-    assert rows_max > 128
+    assert rows_max > PENDING_TABLE_MIN // 2
     game.end()

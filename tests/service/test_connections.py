@@ -14,8 +14,8 @@ import grpc
 import pytest
 
 from kibubu_shared.process import memory as process
+from kibubu_shared.process.grpc_server import GrpcServer
 from node.service.rpc.auth import CALLS_ARRIVED_MAX, STREAMS_PER_CONNECTION_MAX, server_options
-from node.service.rpc.server import NodeServer
 
 
 def is_open(connection: socket.socket) -> bool:
@@ -30,7 +30,7 @@ def is_open(connection: socket.socket) -> bool:
 
 async def test_connections_beyond_the_maximum_are_closed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(process, "CONNECTIONS_MAX", 5)
-    server = NodeServer(server_options(), pytest.fail)
+    server = GrpcServer(server_options(), pytest.fail)
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
     silent = [socket.create_connection(("127.0.0.1", port)) for _ in range(12)]
@@ -47,8 +47,8 @@ async def test_so_many_calls_wait_for_a_blocked_loop_and_further_ones_are_cancel
 ) -> None:
     assert CALLS_ARRIVED_MAX >= STREAMS_PER_CONNECTION_MAX
     monkeypatch.setattr("node.service.rpc.auth.CALLS_ARRIVED_MAX", calls_max := 1_400)  # well above gRPC's own
-    server, beyond = NodeServer(server_options(), pytest.fail), 10
-    server.queue_separately(["/a.Service/Method"])
+    server, beyond = GrpcServer(server_options(), pytest.fail), 10
+    server.register(["/a.Service/Method"])
     address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
     await server.start()
     ended: queue.SimpleQueue[grpc.Future[bytes]] = queue.SimpleQueue()

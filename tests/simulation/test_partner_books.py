@@ -7,6 +7,8 @@ import pytest
 from node.products.rails.rules import booking, books, settling
 from tests.simulation.partner_books import run_seed
 
+pytestmark = pytest.mark.timeout(600)
+
 
 @pytest.mark.parametrize("seeds", [(0, 1, 2, 3, 5751), pytest.param(range(4, 40), marks=pytest.mark.long)])
 async def test_books_differ_only_by_the_open_items(seeds):

@@ -25,13 +25,13 @@ from kibubu.streams.v1 import streams_pb2
 from kibubu_client import reasons
 from kibubu_client.channels import TlsFiles, server_credentials
 from kibubu_client.streams import ACCEPTED_KEY
+from kibubu_shared.process.grpc_server import GrpcServer
 from kibubu_shared.process.memory import port_options
 from node.ledger.records import BATCH_TRANSFERS_MAX, TRANSFER
 from node.service.rpc.audit import Actor, write_for
 from node.service.rpc.edge_limits import EdgeLimiter
 from node.service.rpc.errors import NOT_APPLIED_KEY
 from node.service.rpc.roles import BUSINESS, STAFF, roles_allowed
-from node.service.rpc.server import NodeServer
 
 _log = logging.getLogger("kibubu.service")
 SPIFFE_PREFIX = "spiffe://kibubu/"
@@ -111,12 +111,12 @@ class RoleChecks:
     """
 
     def __init__(
-        self, server: NodeServer, is_refused: Callable[[AuthContext], bool] = lambda shown: False,
+        self, server: GrpcServer, is_refused: Callable[[AuthContext], bool] = lambda shown: False,
         edges: EdgeLimiter | None = None,
     ) -> None:  # fmt: skip
         self._server = server
         self._is_refused, self._edges = is_refused, edges or EdgeLimiter()
-        self.paths = [*STREAMED]  # of all methods that were added
+        self.paths = [*STREAMED]  # The server must register these. Each servicer adds its own.
 
     def add_generic_rpc_handlers(self, handlers: Sequence[grpc.GenericRpcHandler]) -> None:
         checked = (_Checked(handler, self._is_refused, self._edges) for handler in handlers)

@@ -137,8 +137,9 @@ def browser():
 
 
 @pytest.fixture
-def desk(browser, town):
-    made = Desk(browser, town.layout)
+def desk(browser, town, request):
+    """Both databases give the same pages, so axe-core checks them only on SQLite."""
+    made = Desk(browser, town.layout, runs_axe="postgresql" not in request.node.name)
     yield made
     browser.get("about:blank")
     made.forget()

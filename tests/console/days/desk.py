@@ -40,7 +40,8 @@ def provide_axe(browser):
 
 
 class Desk:
-    def __init__(self, browser, layout, url=""):
+    def __init__(self, browser, layout, url="", *, runs_axe=True):
+        self._runs_axe = runs_axe
         self.browser, self.layout, self.url = browser, layout, (url or layout.console_url).rstrip("/")
         self.resize(NARROW)
 
@@ -126,7 +127,8 @@ class Desk:
         folder = os.environ.get("KIBUBU_PICTURES")
         for width in (WIDE, NARROW) if folder else (NARROW,):
             self.resize(width)
-            assert evaluate(self.browser, _CHECK) == [], name
+            if self._runs_axe:
+                assert evaluate(self.browser, _CHECK) == [], name
             assert evaluate(self.browser, "() => document.documentElement.scrollWidth") <= width, name
             if folder:
                 self.resize(width, self.browser.execute_script("return document.documentElement.scrollHeight"))

@@ -11,21 +11,21 @@ import grpc
 import pytest
 import uvloop
 
+from kibubu_shared.process.grpc_server import ACCEPTORS_PER_METHOD, GrpcServer
 from kibubu_shared.process.serving_loop import ServingLoop
 from node.service.rpc.auth import server_options
-from node.service.rpc.server import ACCEPTS_IN_ITERATION_MAX, NodeServer
 
 PAY, CHECK = "/a.Service/Pay", "/a.Service/Check"
 
 
 @asynccontextmanager
-async def serving(handler, paths=(PAY, CHECK), on_failure=pytest.fail):
+async def serving(handler, server=None, on_failure=pytest.fail):
     """Yield a server, and a channel whose calls need no event loop."""
-    server, method = NodeServer(server_options(), on_failure), grpc.unary_unary_rpc_method_handler(handler)
-    server.add_generic_rpc_handlers(
-        [grpc.method_handlers_generic_handler("a.Service", {"Pay": method, "Check": method})]
-    )
-    server.queue_separately(paths)
+    if server is None:
+        server = GrpcServer(server_options(), on_failure)
+        server.register([PAY, CHECK])
+    methods = dict.fromkeys(("Pay", "Check"), grpc.unary_unary_rpc_method_handler(handler))
+    server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("a.Service", methods)])
     with grpc.insecure_channel(f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}") as channel:
         await server.start()
         try:
@@ -39,7 +39,7 @@ async def echo(request, _):
     return request
 
 
-async def iterations_of_a_burst(paths):
+async def iterations_of_a_burst(server=None):
     """Return the iteration in which each of 60 payments was handled, and that of a check which was sent after them."""
     handled, iteration = {}, 0
 
@@ -47,7 +47,7 @@ async def iterations_of_a_burst(paths):
         handled[request] = iteration
         return request
 
-    async with serving(note, paths) as (_, channel):
+    async with serving(note, server) as (_, channel):
         calls = [channel.unary_unary(PAY).future(b"%d" % number) for number in range(60)]
         calls.append(channel.unary_unary(CHECK).future(b"check"))
         with pytest.raises(grpc.RpcError, match="metadata"):  # gRPC itself refuses it, after it has read the others.
@@ -60,14 +60,14 @@ async def iterations_of_a_burst(paths):
 
 
 async def test_a_burst_is_accepted_together_and_another_method_does_not_wait_behind_it():
-    *payments, check = await iterations_of_a_burst((PAY, CHECK))
+    *payments, check = await iterations_of_a_burst()
     assert check < max(payments)
-    assert max(Counter(payments).values()) >= ACCEPTS_IN_ITERATION_MAX
+    assert max(Counter(payments).values()) == ACCEPTORS_PER_METHOD > 1
 
 
 async def test_grpc_alone_needs_several_iterations_for_each_call():
-    """If this fails with a newer gRPC, NodeServer may no longer be needed."""
-    *payments, check = await iterations_of_a_burst(())
+    """If this fails with a newer gRPC, GrpcServer may no longer be needed."""
+    *payments, check = await iterations_of_a_burst(grpc.aio.server(options=server_options()))
     assert check > 2 * len(payments)
 
 
@@ -86,7 +86,7 @@ async def test_a_stopping_server_answers_its_calls_and_leaves_no_task():
         asyncio.get_running_loop().call_later(0.05, may_answer.set)
         await server.stop(60)
         assert call.result() == b"pay"
-    await asyncio.gather(*asyncio.all_tasks() - before)
+    await asyncio.wait_for(asyncio.gather(*asyncio.all_tasks() - before), 60)
 
 
 async def test_a_failure_to_accept_is_reported():
@@ -97,23 +97,33 @@ async def test_a_failure_to_accept_is_reported():
         assert isinstance(await failures.get(), ZeroDivisionError)
 
 
-@pytest.mark.parametrize(("base", "is_emptied"), [(ServingLoop, True), (uvloop.Loop, False)])
-def test_one_iteration_reads_all_of_grpcs_signals(base, is_emptied):
+@pytest.mark.parametrize("path", [b"/a.Service/Other", b"/a.Service/\xff"])
+async def test_an_unknown_method_is_refused_and_the_server_continues(path):
+    async with serving(echo) as (_, channel):
+        assert await asyncio.to_thread(channel.unary_unary(path).future(b"").code) is grpc.StatusCode.UNIMPLEMENTED
+        assert await asyncio.to_thread(channel.unary_unary(PAY), b"next") == b"next"
+
+
+def test_all_of_grpcs_signals_are_read_before_its_events():
     readers = []
 
-    class Loop(base):
-        def add_reader(self, source, callback):
+    class Loop(ServingLoop):
+        def add_reader(self, _, callback):
             readers.append(callback)
 
-    async def signal_often():
-        async with grpc.aio.insecure_channel("127.0.0.1:1"):  # It never connects, but binds gRPC to this loop.
-            signals, thread = socket.socketpair()
-            with signals, thread:
-                thread.send(bytes(300))
-                base.add_reader(loop := asyncio.get_running_loop(), signals, *readers)
-                for _ in range(3):
-                    await asyncio.sleep(0)
-                loop.remove_reader(signals)
-                return not select.select([signals], [], [], 0)[0]
+    async def has_unread_signals():
+        loop, (signals, thread), unread = asyncio.get_running_loop(), socket.socketpair(), asyncio.Queue()
 
-    assert uvloop.run(signal_often(), loop_factory=Loop) == is_emptied
+        def handle_events():
+            unread.put_nowait(bool(select.select([signals], [], [], 0)[0]))
+
+        async with grpc.aio.insecure_channel("127.0.0.1:1"):  # It never connects, but binds gRPC to this loop.
+            handle_events.func = readers[0].func  # The loop recognises gRPC's reader by this.
+        with signals, thread:
+            thread.send(bytes(300))
+            ServingLoop.add_reader(loop, signals, handle_events)
+            has_unread = await unread.get()
+            loop.remove_reader(signals)
+        return has_unread
+
+    assert not uvloop.run(has_unread_signals(), loop_factory=Loop)
