@@ -22,7 +22,10 @@ ACCEPTORS_PER_METHOD = 4  # Each accepts at most one call in an iteration, so a 
 
 
 class GrpcServer(Server, grpc.aio.Server):  # type: ignore[misc]  # The stubs know only the second base.
-    """A `grpc.aio.Server` for generic handlers. `on_failure` is called if it can no longer accept calls."""
+    """A `grpc.aio.Server` on which a method needs both a generic handler and a registered path.
+
+    `on_failure` is called if the server can no longer accept calls, and must end the process.
+    """
 
     def __init__(self, options: Sequence[tuple[str, int]], on_failure: Callable[[BaseException], None]) -> None:
         self._loop = asyncio.get_running_loop()
@@ -31,7 +34,7 @@ class GrpcServer(Server, grpc.aio.Server):  # type: ignore[misc]  # The stubs kn
     def register(self, paths: Iterable[str]) -> None:
         """Give each method its own queue of new calls, before `start`. Any other path gets UNIMPLEMENTED.
 
-        A generated `add_..._to_server` function does this itself.
+        A generated `add_..._to_server` function does this itself if it is given this server.
         """
         self._server.add_registered_method_handlers(dict.fromkeys(paths))
 
@@ -56,7 +59,7 @@ class _Acceptors(cygrpc.AioServer):  # type: ignore[misc]
     def _make_request_call_future(self, path: bytes | None) -> asyncio.Future[None]:
         """Start a method's acceptors, and return what gRPC's loop waits for. None stands for all unknown paths."""
         for _ in range(ACCEPTORS_PER_METHOD):
-            self._start(self._accept(path or b""))
+            self._start(self._accept(path or b""))  # An unknown name is never read, because it may be malformed.
         return self._stopped
 
     async def _accept(self, path: bytes) -> None:

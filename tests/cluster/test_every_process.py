@@ -84,6 +84,13 @@ def test_health_is_served_once_and_as_a_stream(cluster: Layout, operator: Caller
         watching.cancel()
 
 
+def test_a_malformed_method_name_stops_no_server(cluster: Layout, operator: Caller) -> None:
+    for address in addresses(cluster):
+        channel = channel_to(operator, address, cluster)
+        assert channel.unary_unary(b"/a/\xff").future(b"", timeout=30).code() is grpc.StatusCode.UNIMPLEMENTED
+        assert reflected(channel, list_services="").list_services_response.service
+
+
 def test_an_edge_may_ask_for_health_and_not_for_the_services(cluster: Layout, operator: Caller) -> None:
     with Caller(cluster.api_addresses, tls_paths(cluster.certificates, "edge", "edge")) as edge:
         channel = edge.channel(cluster.api_address("n1"))

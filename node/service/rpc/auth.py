@@ -116,15 +116,15 @@ class RoleChecks:
     ) -> None:  # fmt: skip
         self._server = server
         self._is_refused, self._edges = is_refused, edges or EdgeLimiter()
-        self.paths = [*STREAMED]  # The server must register these. Each servicer adds its own.
+        self.paths = [*STREAMED]  # the paths of all methods, for `GrpcServer.register`
 
     def add_generic_rpc_handlers(self, handlers: Sequence[grpc.GenericRpcHandler]) -> None:
         checked = (_Checked(handler, self._is_refused, self._edges) for handler in handlers)
         self._server.add_generic_rpc_handlers(tuple(checked))
+        self.paths += (path for handler in handlers for path in getattr(handler, "_method_handlers", ()))
 
     def add_registered_method_handlers(self, service_name: str, method_handlers: Mapping[str, Any]) -> None:
-        """Note only the paths, because the generic handlers contain the same methods."""
-        self.paths += (f"/{service_name}/{method}" for method in method_handlers)
+        """Do nothing, because the generic handlers contain the same methods."""
 
 
 @dataclass(eq=False)

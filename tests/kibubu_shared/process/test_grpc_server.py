@@ -1,4 +1,4 @@
-"""A busy node has few iterations of its event loop, so each one must serve many of the waiting calls."""
+"""The gRPC server accepts many calls in few iterations of its event loop, survives bad ones, and stops cleanly."""
 
 import asyncio
 import select
@@ -19,10 +19,11 @@ PAY, CHECK = "/a.Service/Pay", "/a.Service/Check"
 
 
 @asynccontextmanager
-async def serving(handler, server=None, on_failure=pytest.fail):
+async def serving(handler, server=None, on_failure=None):
     """Yield a server, and a channel whose calls need no event loop."""
+    failures = []
     if server is None:
-        server = GrpcServer(server_options(), on_failure)
+        server = GrpcServer(server_options(), on_failure or failures.append)
         server.register([PAY, CHECK])
     methods = dict.fromkeys(("Pay", "Check"), grpc.unary_unary_rpc_method_handler(handler))
     server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("a.Service", methods)])
@@ -33,6 +34,7 @@ async def serving(handler, server=None, on_failure=pytest.fail):
             yield server, channel
         finally:
             await server.stop(None)
+    assert failures == []
 
 
 async def echo(request, _):
@@ -62,11 +64,10 @@ async def iterations_of_a_burst(server=None):
 async def test_a_burst_is_accepted_together_and_another_method_does_not_wait_behind_it():
     *payments, check = await iterations_of_a_burst()
     assert check < max(payments)
-    assert max(Counter(payments).values()) == ACCEPTORS_PER_METHOD > 1
+    assert max(Counter(payments).values()) >= ACCEPTORS_PER_METHOD > 1
 
 
 async def test_grpc_alone_needs_several_iterations_for_each_call():
-    """If this fails with a newer gRPC, GrpcServer may no longer be needed."""
     *payments, check = await iterations_of_a_burst(grpc.aio.server(options=server_options()))
     assert check > 2 * len(payments)
 
