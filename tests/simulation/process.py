@@ -158,7 +158,7 @@ class Process:
             expiry.run(),
             *(self.services.runners() if settings.has_products else [self.services.rules.run()]),
         ):
-            background.start(work, lambda error: self._loop_failed(f"a job stopped the node: {error!r}"))
+            background.start(work, self._job_failed)
         self._read_inside_apply()
 
     def _read_inside_apply(self) -> None:
@@ -292,6 +292,13 @@ class Process:
 
     def start_background(self, work: Callable[[], None]) -> SimBackground:
         return SimBackground(self, work)
+
+    def _job_failed(self, error: BaseException) -> None:
+        """Damaged data makes the node rebuild itself, as in production. No other error of a job may stop it."""
+        if isinstance(error, DAMAGE):
+            self.machine.found_damage(error)
+        else:
+            self._loop_failed(f"a job stopped the node: {error!r}")
 
     def _loop_failed(self, text: str) -> None:
         self.world.oracles.violation(f"{self.node_id}: {text}")

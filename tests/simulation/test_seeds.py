@@ -55,6 +55,12 @@ def test_a_few_seeds_keep_every_promise() -> None:
     run_without_violation(FIXED_SEEDS[:4], jobs=1)
 
 
+def test_a_node_is_rebuilt_after_a_job_reads_a_flipped_bit() -> None:
+    result = run_seed(2_702_224)
+    assert result.violations == []
+    assert result.faults["damage_found"] == result.faults["bit_flipped"] > 0
+
+
 def test_fresh_seeds_change_with_the_sources_only(tmp_path: Path) -> None:
     source = tmp_path / "part" / "module.py"
     source.parent.mkdir()
