@@ -47,12 +47,16 @@ class MalformedEntryError(Exception):
 
 class Entry(Struct, frozen=True, gc=False):
     timestamp_ns: int
-    commands: bytes
+    commands_view: memoryview
     payments: Records
     transfers: Records
     scored: bool = False  # HeaderFlag.SCORED
     model_version: int = 0  # the model that scored the transfers; 0 if none did
     thresholds_version: int = 0  # the version of the thresholds document that was used; 0 for the model's defaults
+
+    @property
+    def commands(self) -> bytes:
+        return bytes(self.commands_view)
 
 
 def encode_entry(
@@ -90,7 +94,7 @@ def timestamp_of(data: bytes | memoryview, previous_ns: int, rules: int) -> int:
 
 
 def decode_entry(data: bytes | memoryview) -> Entry:
-    """Return views of an entry's sections, without copying the records. Raise MalformedEntryError if it is invalid."""
+    """Return views of an entry's sections, without copying them. Raise MalformedEntryError if it is invalid."""
     if len(data) < HEADER.size:
         raise MalformedEntryError(f"entry of {len(data)} bytes is shorter than its header")
     magic, version, flags, timestamp_ns, commands_bytes, n_payments, n_transfers, *by = HEADER.unpack_from(data)
@@ -106,7 +110,7 @@ def decode_entry(data: bytes | memoryview) -> Entry:
         raise MalformedEntryError(f"entry of {len(data)} bytes does not match its section lengths")
     return Entry(
         timestamp_ns=timestamp_ns,
-        commands=bytes(data[HEADER.size : payments_at]),
+        commands_view=memoryview(data)[HEADER.size : payments_at],
         payments=np.frombuffer(data, PAYMENT, n_payments, payments_at),
         transfers=np.frombuffer(data, TRANSFER, n_transfers, transfers_at),
         scored=bool(flags & _SCORED),

@@ -25,11 +25,11 @@ def encode_batch(batch: AppliedBatch) -> bytes:
     return b"".join((header, batch.entry, batch.outcomes.tobytes(), expired))
 
 
-def decode_batch(value: bytes) -> AppliedBatch:
+def decode_batch(value: bytes, *, aligned: bool = True) -> AppliedBatch:
     """Decode a stored batch. Raise BrokenHistoryError if its lengths are inconsistent.
 
     The content is verified by the hash chain, not here. `value` may be a view of LMDB's memory, as long as its
-    transaction stays open.
+    transaction stays open. Without `aligned`, nothing is copied, but a kernel cannot take the outcomes.
     """
     if len(value) < _HEADER.size:
         raise BrokenHistoryError(f"stored batch of {len(value)} bytes is shorter than its header")
@@ -39,7 +39,7 @@ def decode_batch(value: bytes) -> AppliedBatch:
     if version != _VERSION or zero or len(value) != expired_at + n_expired * 8:
         raise BrokenHistoryError(f"the stored batch at position {position} has inconsistent lengths")
     outcomes = np.frombuffer(value, np.int64, n * OUTCOME_WORDS, outcomes_at).reshape(n, OUTCOME_WORDS)
-    if not outcomes.flags.aligned:  # the kernels need aligned words, and commands can have any length
+    if aligned and not outcomes.flags.aligned:  # the kernels need aligned words, and commands can have any length
         outcomes = outcomes.copy()
         outcomes.flags.writeable = False
     expired = struct.unpack_from(f"<{n_expired}q", value, expired_at) if n_expired else ()

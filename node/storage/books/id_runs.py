@@ -46,6 +46,7 @@ GROWN_IDS_MAX = 64 << 20  # the most merged over many checkpoints; their filter 
 GROWN_PER_ID = 4  # IDs merged incrementally for each new ID; more than the times that an ID is merged
 FILTER_BITS_PER_ID = 16
 _ROOM = 256  # spare candidate rows beyond one for each ID, which is almost always enough
+_FEW = 32  # Sorting and splitting costs more than searching this many numbers for each of them.
 _FILTER_CHUNK, _FENCES_CHUNK = 0xFFFF_FFFF, 0xFFFF_FFFE
 _KEY = struct.Struct(">QI")
 _RUN_KEY = struct.Struct(">Q")
@@ -172,10 +173,11 @@ def find(found: list[Candidates], txn: Any, databases: Databases, words: Int64s,
 
 
 def _grouped(numbers: Int64s) -> Iterator[tuple[int, Int64s]]:
-    """Yield each distinct number with the indexes at which it occurs. Usually there is at most one."""
-    if len(numbers) == 1:
-        yield int(numbers[0]), np.zeros(1, dtype=np.int64)
-    elif len(numbers):
+    """Yield each distinct number with the indexes at which it occurs. Usually there are few."""
+    if len(numbers) <= _FEW:
+        for number in sorted(set(numbers.tolist())):
+            yield number, (numbers == number).nonzero()[0]
+    else:
         order = np.argsort(numbers, kind="stable")
         for where in np.split(order, np.flatnonzero(np.diff(numbers[order])) + 1):
             yield int(numbers[where[0]]), where

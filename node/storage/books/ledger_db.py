@@ -325,7 +325,7 @@ class LedgerDb:
         value = self._stored_batch(txn, position)
         if value is None:
             raise BrokenHistoryError(f"no batch is stored at {position}, although a reference points to it")
-        return decode_batch(value)
+        return decode_batch(value, aligned=False)
 
     def timestamp_at(self, position: int) -> int:
         """Return the timestamp of a stored batch. Raise BrokenHistoryError if the batch is missing."""

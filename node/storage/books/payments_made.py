@@ -6,6 +6,7 @@ Every USSD dial does this, so it reads single words from stored batches instead 
 from __future__ import annotations
 
 import struct
+from bisect import bisect_right
 from collections.abc import Callable, Iterator, Set
 from typing import Any, NamedTuple
 
@@ -27,6 +28,7 @@ MOVES_IN_SCAN_MAX = 64  # Callers on the event loop can yield only between two s
 _LINKS = struct.Struct("<40xQQQ")  # from OUTCOME: debit_previous, credit_previous, original
 _RECORD = struct.Struct("<QQ16xq24xIH15xB")  # from PAYMENT: id_lo, id_hi, amount_minor, first_transfer, kind, reason_2
 _LEG_BYTES, _LINKS_BYTES, _RECORD_BYTES = TRANSFER.itemsize, OUTCOME.itemsize, PAYMENT.itemsize
+_FIRST_TRANSFERS = slice(16, None, _RECORD_BYTES // 4)  # among the 32-bit words of PAYMENT records
 
 
 class PaymentMade(Struct, frozen=True, gc=False):
@@ -73,7 +75,7 @@ def payments_made(
         if not debit:  # a post or void takes its accounts from the pending transfer
             debit = _fields_at(batches, original)[0]
         elif debit == account and code in codes:
-            record = _record(batch.entry[payments_at:transfers_at], group, offset)
+            record = _record(memoryview(batch.entry)[payments_at:transfers_at], group, offset)
             if record is not None:
                 low, high, amount_minor, _, kind, reason = record
                 was_reserved = bool(flags & _PENDING)
@@ -152,9 +154,12 @@ def _fields_at(batches: Batches, reference: int) -> tuple[Any, ...]:
     return _MOVE.unpack_from(batch.entry, transfers_at + (reference & _OFFSET_MASK) * _LEG_BYTES)
 
 
-def _record(section: Any, payment_id: bytes, first_transfer: int) -> tuple[int, ...] | None:
+def _record(section: memoryview, payment_id: bytes, first_transfer: int) -> tuple[int, ...] | None:
     """Return the record of the payment whose first leg is this transfer, or None for a raw transfer with its ID."""
-    records, at = bytes(section), -1
+    at = (bisect_right(section.cast("I")[_FIRST_TRANSFERS], first_transfer) - 1) * _RECORD_BYTES
+    if section[at : at + 16] == payment_id and (record := _RECORD.unpack_from(section, at))[3] == first_transfer:
+        return record
+    records, at = bytes(section), -1  # Refused payments have no legs, so they can mislead the binary search.
     while (at := records.find(payment_id, at + 1)) >= 0:
         if at % _RECORD_BYTES == 0 and (record := _RECORD.unpack_from(records, at))[3] == first_transfer:
             return record

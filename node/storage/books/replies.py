@@ -63,6 +63,7 @@ def replies_of(batch: AppliedBatch, first: int = 0, count: int | None = None, *,
     if not len(batch.outcomes):
         return np.empty(0, REPLY)
     outcomes = batch.outcomes[first:] if count is None else batch.outcomes[first : first + count]
+    outcomes = outcomes if outcomes.flags.aligned else outcomes.copy()
     outcomes.flags.writeable = False  # a read-only view, so that the kernel is compiled only once
     words = np.empty((len(outcomes), REPLY_WORDS), dtype=np.int64)
     if _fill(outcomes, first, batch.position, batch.timestamp_ns, term, words):
