@@ -5,12 +5,14 @@ Each provider takes a step at intervals. `CODES` lists their answers to a reques
 
 from __future__ import annotations
 
+import asyncio
 import secrets
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import asdict, dataclass, field
 from decimal import ROUND_DOWN, Decimal
 from enum import StrEnum, auto
+from itertools import starmap
 from typing import Any
 
 from aiohttp import web
@@ -18,6 +20,7 @@ from aiohttp.typedefs import Handler
 
 NOTICE = "This is a simulator of outside providers. It delivers nothing, and moves no real money."
 LISTED_MAX = 100
+CALLBACKS_AT_ONCE_MAX = 100
 
 
 class Provider:
@@ -133,8 +136,9 @@ class Network(Provider):
         self._unfinished = [one for one in self._unfinished if (one.fate, one.status) in _STEPS]
         for order in self._unfinished:
             order.status = _STEPS[order.fate, order.status]
-        for provider, body in [(one.provider, self.callback_bodies[one.provider](one)) for one in self._unfinished]:
-            await self._post_callback(provider, body)
+        callbacks = [(one.provider, self.callback_bodies[one.provider](one)) for one in self._unfinished]
+        for first in range(0, len(callbacks), CALLBACKS_AT_ONCE_MAX):
+            await asyncio.gather(*starmap(self._post_callback, callbacks[first : first + CALLBACKS_AT_ONCE_MAX]))
 
     def discount_of(self, order: Order) -> Decimal:
         return (Decimal(order.amount.split()[1]) * self.discount_percent / 100).quantize(Decimal("0.01"), ROUND_DOWN)

@@ -464,7 +464,7 @@ class OutgoingEngine:
         count, doubted, now_ns = 0, [], self._view.time_ns()
         for one in requests:
             reference = outgoing.provider_reference_of(one.provider_reference)
-            payment = self.schedule.with_reference(one.partner, reference)
+            payment = self.schedule.note_callback(one.partner, reference, now_ns)
             payment = payment or outgoing.find_refunded(self._view, one.partner, reference)
             if (payment := payment or self._sent_payment(one.partner, one.payment_id)) is not None:
                 standing = self._standing(payment)

@@ -23,6 +23,10 @@ from node.service.payments.view import LedgerView
 
 LEASE_NS = 60 * 10**9
 QUERY_PAUSE_NS_MIN, QUERY_PAUSE_NS_MAX = 2 * 10**9, 600 * 10**9
+CALLBACK_WAIT_NS = (
+    16 * 10**9
+)  # the shortest pause while a partner's callbacks arrive, which makes most queries needless
+CALLBACKS_RECENT_NS, EARLY_CALLBACKS_MAX = 60 * 10**9, 2_000
 
 
 @dataclass(slots=True)
@@ -55,6 +59,8 @@ class OutgoingSchedule:
         self._queries: defaultdict[str, list[tuple[int, int]]] = defaultdict(list)  # heaps of time and payment ID
         self._waits: list[tuple[int, int]] = []  # a heap of the same
         self._by_reference: dict[tuple[str, str], Entry] = {}
+        self._calls_back_until_ns: dict[str, int] = {}  # by partner
+        self._early = OrderedDict[tuple[str, str], bool]()  # the unknown references that callbacks have named
 
     def update(self, standing: Standing, now_ns: int) -> None:
         """File a payment under its current state, or remove it if nothing is left to do."""
@@ -135,7 +141,13 @@ class OutgoingSchedule:
         has_new_callback = not entry.query_pause_ns  # It arrived during the lease.
         may_repeat = entry.query_pause_ns < QUERY_PAUSE_NS_MAX or now_ns < entry.query_until_ns
         entry.is_query_requested &= has_new_callback or (not is_answered and may_repeat)
-        self._plan_query(entry, now_ns + entry.query_pause_ns, is_leased=False)
+        pause_ns, partner, progress = entry.query_pause_ns, entry.standing.payment.partner, entry.standing.progress
+        if progress.state is OutgoingState.ACCEPTED and progress.provider_reference and not entry.is_query_requested:
+            if self._early.pop((partner, progress.provider_reference), False):
+                pause_ns, entry.is_query_requested, entry.is_query_optional = 0, True, True
+            elif now_ns < self._calls_back_until_ns.get(partner, 0):
+                pause_ns = max(pause_ns, CALLBACK_WAIT_NS)
+        self._plan_query(entry, now_ns + pause_ns, is_leased=False)
         entry.query_pause_ns = min(max(2 * entry.query_pause_ns, QUERY_PAUSE_NS_MIN), QUERY_PAUSE_NS_MAX)
 
     def request_query(self, standing: Standing, now_ns: int, until_ns: int = 0, *, is_optional: bool = False) -> None:
@@ -148,9 +160,15 @@ class OutgoingSchedule:
         elif not 0 < entry.query_time_ns <= now_ns:
             self._plan_query(entry, now_ns, is_leased=False)
 
-    def with_reference(self, partner: str, provider_reference: str) -> Outgoing | None:
-        entry = self._by_reference.get((partner, provider_reference))
-        return entry.standing.payment if entry is not None else None
+    def note_callback(self, partner: str, provider_reference: str, now_ns: int) -> Outgoing | None:
+        """Return the pending payment with this reference. A callback can overtake the report of its reference."""
+        if (entry := self._by_reference.get((partner, provider_reference))) is not None:
+            self._calls_back_until_ns[partner] = now_ns + CALLBACKS_RECENT_NS
+            return entry.standing.payment
+        self._early[partner, provider_reference] = True
+        if len(self._early) > EARLY_CALLBACKS_MAX:
+            self._early.popitem(last=False)
+        return None
 
     def _plan_query(self, entry: Entry, time_ns: int, *, is_leased: bool) -> None:
         payment = entry.standing.payment

@@ -27,6 +27,7 @@ from node.products.rails import terms
 from node.products.rails.jobs.engine import BATCH_MAX
 from node.products.rails.jobs.monitoring import RailsMetrics
 from node.products.rails.records import outgoing
+from node.products.rails.rules.schedule import EARLY_CALLBACKS_MAX
 from node.products.rails.servicer import payments, staff
 from node.service.fraud.rules import FraudRules
 from node.service.payments.mini_statement import recent_payments
@@ -233,6 +234,56 @@ async def test_callback_makes_a_query_due_also_after_settlement(sent: Exchange) 
         assert await sent.claim() == [(1, QUERY)]
         await sent.report(1, pb.OUTCOME_SETTLED)
     assert not sent.engine.schedule.entries
+
+
+async def call_back(exchange, *references, partner="alpha"):
+    for first in range(0, len(references), BATCH_MAX):
+        queries = [{"partner": partner, "provider_reference": one} for one in references[first : first + BATCH_MAX]]
+        await exchange.call("RequestQueries", queries=queries)
+
+
+@pytest.mark.parametrize(
+    ("named", "age_s", "outcome", "pause_s"),
+    [
+        ("AT-1", 59, pb.OUTCOME_ACCEPTED, 16),
+        ("AT-1", 60, pb.OUTCOME_ACCEPTED, 2),
+        ("forged", 0, pb.OUTCOME_ACCEPTED, 2),
+        ("AT-1", 0, pb.OUTCOME_UNKNOWN, 2),
+    ],
+)
+async def test_accepted_payment_awaits_its_callback_only_while_callbacks_arrive(sent, named, age_s, outcome, pause_s):
+    await sent.report(1, pb.OUTCOME_ACCEPTED, provider_reference="AT-1")
+    await call_back(sent, named)
+    await sent.report(1, pb.OUTCOME_SETTLED)
+    await sent.wait(age_s)
+    await sent.buy(2)
+    assert await sent.claim() == [(2, SEND)]
+    await sent.report(2, outcome, provider_reference="AT-2")
+    await sent.wait(pause_s - 1)
+    assert await sent.claim() == []
+    await sent.wait(1)
+    assert await sent.claim() == [(2, QUERY)]
+
+
+async def test_status_that_lags_behind_its_callback_is_soon_queried_again(sent):
+    await sent.report(1, pb.OUTCOME_ACCEPTED, provider_reference="AT-1")
+    await call_back(sent, "AT-1")
+    assert await sent.claim() == [(1, QUERY)]
+    await sent.report(1, pb.OUTCOME_ACCEPTED)
+    await sent.wait(4)
+    assert await sent.claim() == [(1, QUERY)]
+
+
+@pytest.mark.parametrize(
+    ("partner", "later", "claims"),
+    [("alpha", EARLY_CALLBACKS_MAX - 1, [(1, QUERY)]), ("alpha", EARLY_CALLBACKS_MAX, []), ("beta", 0, [])],
+)
+async def test_callback_that_overtakes_the_report_of_its_reference_is_remembered(sent, partner, later, claims):
+    await call_back(sent, "AT-1", *map(str, range(later)), partner=partner)
+    await sent.report(1, pb.OUTCOME_ACCEPTED, provider_reference="AT-1")
+    assert await sent.claim() == claims
+    await sent.report(1, pb.OUTCOME_SETTLED)
+    assert (sent.money(), sent.engine.schedule.entries) == (CHARGED, {})
 
 
 async def test_query_after_settlement_is_repeated_until_the_partner_answers(sent: Exchange) -> None:
