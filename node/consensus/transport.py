@@ -23,7 +23,7 @@ from node.consensus.interfaces import ConsensusConfig, Randomness, TlsFiles, Tra
 from node.consensus.link_server import OUTDATED, RULES_KNOWN, LinkServer, rules_known
 from node.consensus.messages import Hello, MalformedFrameError, decode_hello, encode_hello
 
-DIRECT_BYTES_MAX = 16 << 10
+DIRECT_BYTES_MAX = 128 << 10
 RETRY_MIN_S, RETRY_MAX_S = 0.05, 0.5
 HANDSHAKE_S_MAX = 3.0  # for a new channel, while the stream on the old one continues
 _NO_METHOD = "/kibubu.raft.v1.RaftService/None"
