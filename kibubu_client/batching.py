@@ -46,7 +46,8 @@ class Batcher(Generic[Ask, Answer]):
         With `ends_batch`, no other request may follow it in the same batch. This is not a coroutine, because that would
         add overhead to every payment.
         """
-        loop = asyncio.get_running_loop()
+        # Before Python 3.12, get_running_loop() makes a system call.
+        loop = self._waiting[0][3].get_loop() if self._waiting else asyncio.get_running_loop()
         future: asyncio.Future[Answer] = loop.create_future()
         if METADATA.get() is not None:  # An audit reason applies to a whole call, so this request is sent alone.
             task = loop.create_task(self._run([(ask, weight, ends_batch, future)]))
@@ -54,7 +55,7 @@ class Batcher(Generic[Ask, Answer]):
             task.add_done_callback(self._with_reason.discard)
             return future
         self._waiting.append((ask, weight, ends_batch, future))
-        if not self._flush_is_due:
+        if not self._flush_is_due and len(self._tasks) < self._in_flight_max:
             self._wake(loop)
         return future
 

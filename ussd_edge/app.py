@@ -30,6 +30,7 @@ from kibubu_client.currencies import currency_of
 from kibubu_shared.process.addresses import Network, caller_address
 from kibubu_shared.process.rates import RateLimit
 from kibubu_shared.process.readiness import NO_LEADER, Readiness
+from kibubu_shared.process.serving_loop import NEXT_STAGE
 from ussd_edge import browser, limits
 from ussd_edge.catalogues import Languages, load_words
 from ussd_edge.gateways import GATEWAYS, interface
@@ -248,6 +249,7 @@ class UssdApp:
         elif not self._handset_rate.allows(step.msisdn, started_s):
             screen = Screen(self._words(texts.TOO_OFTEN), ends=True, outcome="handset_too_often")
         else:
+            await NEXT_STAGE
             try:
                 screen, token = await self._steps.take(gateway, step, route.within_s)
             except Exception as error:

@@ -15,8 +15,9 @@ import logging
 import math
 import ssl
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable, Coroutine
 from email.utils import formatdate
+from functools import lru_cache, partial
 from http import HTTPStatus
 from typing import Any
 from urllib.parse import unquote
@@ -25,6 +26,7 @@ import httptools
 from msgspec import Struct
 
 from kibubu_shared.process.http import HEAD_BYTES_MAX, KEEP_ALIVE_S, REQUEST_S, STOP_S
+from kibubu_shared.process.serving_loop import Lockstep, LockstepTask
 from ussd_edge.limits import BODY_BYTES_MAX, CONNECTIONS_MAX
 
 PLAIN_TEXT = b"text/plain; charset=utf-8"
@@ -51,7 +53,7 @@ class Response(Struct, frozen=True, gc=False):
     content_type: bytes = PLAIN_TEXT
 
 
-Handler = Callable[[Request], Awaitable[Response]]
+Handler = Callable[[Request], Coroutine[Any, Any, Response]]
 _MALFORMED = Response(400, b"this is not a valid HTTP/1.1 request")
 _FAILED = Response(500, b"internal error")
 
@@ -63,10 +65,10 @@ class HttpServer:
     ) -> None:  # fmt: skip
         self.handler, self.request_s, self.keep_alive_s = handler, request_s, keep_alive_s
         self.connections: set[_Connection] = set()
-        self.loop = asyncio.get_running_loop()
+        self.loop, self.lockstep = asyncio.get_running_loop(), Lockstep()
         self.is_stopping = False
         self._connections_max = connections_max
-        self._unsent: list[tuple[_Connection, Response, bool, bool]] = []
+        self._unsent: list[tuple[_Connection, Response | BaseException]] = []
         self._tick()
 
     async def listen(self, host: str, port: int, tls: ssl.SSLContext | None = None, *, shared: bool = False) -> int:
@@ -83,8 +85,8 @@ class HttpServer:
         self._listener.close()
         for connection in tuple(self.connections):
             connection.close_if_idle()
-        if tasks := [one.task for one in self.connections]:
-            await asyncio.wait(tasks, timeout=STOP_S)
+        if self.connections:
+            await asyncio.wait([one.finished for one in self.connections], timeout=STOP_S)
         for connection in tuple(self.connections):
             connection.abort()
         self._timer.cancel()
@@ -95,20 +97,20 @@ class HttpServer:
             waiting = [one for one in self.connections if one.deadline_s < math.inf and one is not connection]
             min(waiting, key=lambda one: one.waits_since_s, default=connection).abort()
 
-    def send_soon(self, connection: _Connection, response: Response, has_body: bool, stays_open: bool) -> None:
+    def send_soon(self, connection: _Connection, response: Response | BaseException) -> None:
         """Send the response with the others of this turn of the event loop.
 
         A write between two requests wakes the peer each time, and evicts the handler from the processor's caches.
         """
         if not self._unsent:
             self.loop.call_soon(self.send_all)
-        self._unsent.append((connection, response, has_body, stays_open))
+        self._unsent.append((connection, response))
 
     def send_all(self) -> None:
         unsent, self._unsent = self._unsent, []
-        for connection, response, has_body, stays_open in unsent:
+        for connection, response in unsent:
             try:
-                connection.send(response, has_body, stays_open)
+                connection.send(response)
             except Exception as error:
                 _log.error("a response was not sent: %s", type(error).__name__)
                 connection.abort()
@@ -122,14 +124,23 @@ class HttpServer:
         self._timer = self.loop.call_later(self.request_s / _CHECKS_PER_TIMEOUT, self._tick)
 
 
+@lru_cache(maxsize=64)
+def _path_of(target: bytes) -> str:
+    if not target.startswith(b"/"):  # a proxy may send the whole URL
+        target = httptools.parse_url(target).path or b"/"
+    return unquote(target.decode("ascii"))
+
+
 class _Connection(asyncio.Protocol):
-    """The parser calls the `on_` methods. One task for the connection's whole life answers its requests."""
+    """The parser calls the `on_` methods. Each request waits until the response before it has been sent."""
 
     def __init__(self, server: HttpServer) -> None:
         self._server = server
         self._parser = httptools.HttpRequestParser(self)
         self._requests: deque[tuple[Request | None, bool]] = deque()  # each with its keep-alive flag; None is malformed
-        self._wake: asyncio.Future[None] | None = None
+        self._task = LockstepTask(server.lockstep, partial(server.send_soon, self))
+        self.finished: asyncio.Future[None] = server.loop.create_future()  # closed, with no request in progress
+        self._has_body = self._stays_open = self._is_connected = True
         self._is_reading = self._is_answering = self._is_blocked = self._is_over = self._is_paused = False
         self._is_head_open, self._request_bytes = True, 0
         self._url = self._body = b""
@@ -141,16 +152,16 @@ class _Connection(asyncio.Protocol):
         self._address = str((transport.get_extra_info("peername") or ("",))[0])
         tls = transport.get_extra_info("ssl_object")
         self._certificate = (tls and tls.getpeercert(binary_form=True)) or b""
-        self.task = self._server.loop.create_task(self._answer_all())
         self._allow(self._server.request_s)
         self.waits_since_s = self._server.loop.time()
         self._server.admit(self)
 
     def connection_lost(self, error: Exception | None) -> None:
         self._server.connections.discard(self)
-        self._is_over, self._is_blocked = True, False
+        self._is_over, self._is_connected = True, False
         self._requests.clear()
-        self._resume()
+        if not self._is_answering:
+            self.finished.set_result(None)
 
     def abort(self) -> None:
         self._server.connections.discard(self)
@@ -180,6 +191,8 @@ class _Connection(asyncio.Protocol):
                 self._decline_upgrade(data[upgrade.args[0] :])
         except (httptools.HttpParserError, httptools.HttpParserUpgrade):
             self._queue(None, stays_open=False)
+        if not self._is_answering and (self._is_reading or self._requests):
+            self.deadline_s = min(self.deadline_s, self._server.now_s + self._server.request_s)
         if self._request_bytes > (HEAD_BYTES_MAX if self._is_head_open else _REQUEST_BYTES_MAX) and not self._is_over:
             self.abort()
 
@@ -193,8 +206,6 @@ class _Connection(asyncio.Protocol):
 
     def on_message_begin(self) -> None:
         self._url, self._headers, self._body, self._is_reading = b"", {}, b"", True
-        if not self._is_answering:
-            self.deadline_s = min(self.deadline_s, self._server.now_s + self._server.request_s)
 
     def on_url(self, part: bytes) -> None:
         self._url += part
@@ -223,23 +234,21 @@ class _Connection(asyncio.Protocol):
             self._queue(self._request(self._body), stays_open=self._parser.should_keep_alive())
 
     def _request(self, body: bytes | None) -> Request:
-        raw_path, _, query = self._url.partition(b"?")
-        if not raw_path.startswith(b"/"):  # a proxy may send the whole URL
-            raw_path = httptools.parse_url(self._url).path or b"/"
-        path, method = unquote(raw_path.decode("ascii")), self._parser.get_method().decode()
+        target, _, query = self._url.partition(b"?")
+        path, method = _path_of(target), self._parser.get_method().decode()
         return Request(method, path, query, self._headers, body, self._address, self._certificate)
 
     def _queue(self, request: Request | None, *, stays_open: bool) -> None:
         if self._is_over:
             return
-        if (self._requests or self._is_answering) and not self._is_paused:
+        self._is_over = not stays_open
+        if not (self._is_answering or self._is_blocked or self._requests):
+            self._answer(request, stays_open)
+            return
+        self._requests.append((request, stays_open))
+        if not self._is_paused:
             self._is_paused = True
             self._transport.pause_reading()
-        self._requests.append((request, stays_open))
-        self._is_over = not stays_open
-        if not self._is_blocked:
-            self.deadline_s = math.inf
-            self._resume()
 
     # --- answering --------------------------------------------------------------------------------------------------
 
@@ -248,47 +257,41 @@ class _Connection(asyncio.Protocol):
 
     def resume_writing(self) -> None:
         self._is_blocked = False
-        self._resume()
+        if self._requests and not self._is_answering:
+            self._answer(*self._requests.popleft())
 
-    def _resume(self) -> None:
-        if self._wake is not None:
-            self._wake.set_result(None)
-            self._wake = None
+    def _answer(self, request: Request | None, stays_open: bool) -> None:
+        server, self._is_answering, self.deadline_s = self._server, True, math.inf
+        self._has_body, self._stays_open = request is None or request.method != "HEAD", stays_open
+        if request is None:
+            server.send_soon(self, _MALFORMED)
+        else:
+            self._task.start(server.handler(request))
 
-    async def _answer_all(self) -> None:
-        server, requests = self._server, self._requests
-        while requests or self._is_answering or not self._is_over:
-            if self._is_answering or self._is_blocked or not requests:
-                self._wake = server.loop.create_future()
-                await self._wake
-                continue
-            request, stays_open = requests.popleft()
-            self._is_answering, self.deadline_s = True, math.inf
-            try:
-                response = _MALFORMED if request is None else await server.handler(request)
-            except Exception as error:
-                _log.error("a request failed: %s", type(error).__name__)  # its message may contain a customer's input
-                response = _FAILED
-            server.send_soon(self, response, request is None or request.method != "HEAD", stays_open)
-
-    def send(self, response: Response, has_body: bool, stays_open: bool) -> None:
+    def send(self, response: Response | BaseException) -> None:
         server, transport, self._is_answering = self._server, self._transport, False
-        if self._requests or self._is_over:
-            self._resume()
+        if not isinstance(response, Response):
+            _log.error("a request failed: %s", type(response).__name__)  # its message may contain a customer's input
+            response = _FAILED
+        if not self._is_connected:
+            self.finished.set_result(None)
+            return
         self._allow(server.request_s if self._is_reading else server.keep_alive_s)
         if transport.is_closing():  # it stays open until earlier answers are read, so it needs that deadline too
             return
-        stays_open = stays_open and not server.is_stopping
+        stays_open = self._stays_open and not server.is_stopping
         more = b"".join([b"%b: %b\r\n" % one for one in response.headers]) if response.headers else b""
         transport.write(
             b"%b%bcontent-type: %b\r\ncontent-length: %d\r\n%b%b\r\n%b" % (
                 _STATUS_LINES[response.status], server.date, response.content_type, len(response.body), more,
-                b"" if stays_open else b"connection: close\r\n", response.body if has_body else b"",
+                b"" if stays_open else b"connection: close\r\n", response.body if self._has_body else b"",
             )
         )  # fmt: skip
         if not stays_open:
             self._requests.clear()
             transport.close()
+        elif self._requests and not self._is_blocked:
+            self._answer(*self._requests.popleft())
         elif self._is_paused and not self._requests:
             self._is_paused = False
             transport.resume_reading()

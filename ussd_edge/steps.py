@@ -7,6 +7,9 @@ payment, and so is a dropped session that is resumed.
 
 The edge caches each live session's profile and progress through the menu. The cache only saves work: an edge without it
 reads the profile again, replays the inputs, and shows the same screen.
+
+Concurrent steps advance in stages (see `Lockstep`). A step that brings only the last input does not pause between
+reading and storing its session, because a concurrent copy of an earlier request could overwrite its stored inputs.
 """
 
 from __future__ import annotations
@@ -14,14 +17,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-import types
 from collections import OrderedDict
-from collections.abc import Awaitable, Generator, Mapping
+from collections.abc import Awaitable, Mapping
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from kibubu_client import Client, KibubuError
+from kibubu_shared.process.serving_loop import NEXT_STAGE
 from ussd_edge import limits, session_position
 from ussd_edge.catalogues import Languages
 from ussd_edge.gateways.interface import Gateway, Phase, Step
@@ -103,17 +106,18 @@ class Steps:
         self._deadlines = Deadlines()
         self._loop = self._deadlines.loop
 
-    async def take(self, gateway: Gateway, step: Step, within_s: float) -> tuple[Screen, str]:
+    def take(self, gateway: Gateway, step: Step, within_s: float) -> Awaitable[tuple[Screen, str]]:
         """Return the screen, and the token for a gateway that carries one. It returns within `within_s`, even if the
         store or the ledger hangs."""
         context = ("session", gateway.name, step.session_id, step.msisdn)
         call = _Call(gateway, step, context, self._loop.time() + within_s - limits.STORING_S_MAX, self._words)
+        return self._answer_within(call, within_s) if self._records.store.is_remote else self._answer_step(call)
+
+    async def _answer_within(self, call: _Call, within_s: float) -> tuple[Screen, str]:
         try:
-            if not self._records.store.is_remote:
-                return await self._answer_step(call)
             async with asyncio.timeout(within_s):
                 return await self._answer_step(call)
-        except (StoreDownError, TimeoutError):
+        except TimeoutError:
             return call.fallback(), ""
 
     async def _answer_step(self, call: _Call) -> tuple[Screen, str]:
@@ -121,44 +125,48 @@ class Steps:
         cached = self._cache.pop(call.context, None)  # so two concurrent steps of a session never share it
         sends_path = step.phase is _PATH
         is_dial = not step.inputs if sends_path else step.tail is not None
-        if cached is None or is_dial or cached.until_ms < self._clock_ms():
-            cached = await self._read_phone(gateway, step)
-        cached.reader.begin_step()
-        words = call.words = self._words_of[cached.phone.language]
-        place = await (self._find_by_path if sends_path else self._find_by_last_input)(call, cached)
-        if place is None or (place.pin_dialled and sends_path and await _may_have_paid(cached.reader)):
-            return Screen(words(texts.LOST), ends=True, outcome=SESSION_LOST), ""
-        if place.pin_dialled:
-            return Screen(words(texts.PIN_DIALLED), ends=True, outcome="pin_dialled"), ""
-        if not place.inputs:
-            place = await self._with_recap(place, cached, call)
-        if place.offered is not None:
-            place = after_resume_choice(place)
-        call.inputs = place.inputs
-        if sends_path:
-            await _next_stage()
-        if place.offered is None:
-            screen = await self._menu_screen(place, cached, call)
-        else:
-            screen = await self._first_screen(place, place.offered, cached, call)
-        if place.is_unknown:
-            place = self._with_start_time(place) if _may_be_first_step(screen) else replace(place, is_unknown=False)
-        if screen.ends or screen.recap or screen.outcome == MAY_BE_STOPPED:
-            call.screen = screen
-        elif screen.language not in ("", cached.phone.language):
-            await self._languages.choose(step.msisdn, screen.language)
-        else:
-            self._cache[call.context] = cached
-            if len(self._cache) > limits.LIVE_SESSIONS_MAX:
-                self._cache.popitem(last=False)
-        if sends_path:
-            await _next_stage()
-        if place.offered is None and (step.inputs or step.tail):  # a first screen does not replace the dropped session
-            await self._dropped.remember(step.msisdn, place.origin, screen)
-        if not sends_path:
-            return screen, await self._store_for_next_step(place, screen, call)
-        if place.is_unknown or screen.ends or (screen.path and type(screen.path[-1]) is not str):
-            await self._store_by_path(place, screen, call, cached)
+        try:
+            if cached is None or is_dial or cached.until_ms < self._clock_ms():
+                cached = await self._read_phone(gateway, step)
+                await NEXT_STAGE
+            cached.reader.begin_step()
+            words = call.words = self._words_of[cached.phone.language]
+            place = await (self._find_by_path if sends_path else self._find_by_last_input)(call, cached)
+            if place is None or (place.pin_dialled and sends_path and await _may_have_paid(cached.reader)):
+                return Screen(words(texts.LOST), ends=True, outcome=SESSION_LOST), ""
+            if place.pin_dialled:
+                return Screen(words(texts.PIN_DIALLED), ends=True, outcome="pin_dialled"), ""
+            if not place.inputs:
+                place = await self._with_recap(place, cached, call)
+            if place.offered is not None:
+                place = after_resume_choice(place)
+            call.inputs = place.inputs
+            if sends_path:
+                await NEXT_STAGE
+            if place.offered is None:
+                screen = await self._menu_screen(place, cached, call)
+            else:
+                screen = await self._first_screen(place, place.offered, cached, call)
+            if place.is_unknown:
+                place = self._with_start_time(place) if _may_be_first_step(screen) else replace(place, is_unknown=False)
+            if screen.ends or screen.recap or screen.outcome == MAY_BE_STOPPED:
+                call.screen = screen
+            elif screen.language not in ("", cached.phone.language):
+                await self._languages.choose(step.msisdn, screen.language)
+            else:
+                self._cache[call.context] = cached
+                if len(self._cache) > limits.LIVE_SESSIONS_MAX:
+                    self._cache.popitem(last=False)
+            if sends_path:
+                await NEXT_STAGE
+            if place.offered is None and (step.inputs or step.tail):  # a first screen keeps the dropped session
+                await self._dropped.remember(step.msisdn, place.origin, screen)
+            if not sends_path:
+                return screen, await self._store_for_next_step(place, screen, call)
+            if place.is_unknown or screen.ends or (screen.path and type(screen.path[-1]) is not str):
+                await self._store_by_path(place, screen, call, cached)
+        except (StoreDownError, TimeoutError):
+            return call.fallback(), ""
         return screen, ""
 
     async def _read_phone(self, gateway: Gateway, step: Step) -> _Cached:
@@ -361,7 +369,7 @@ class Steps:
             answers, cached.progress = self._answers(cached, place.origin), Progress()
             cached.answers = answers
         asking = run_menu(place.inputs, cached.phone, is_resumed=place.is_resumed, progress=cached.progress)
-        return answers.run(asking, call.until_s)
+        return answers.run(asking, call.until_s, call.step.phase is _PATH)
 
     async def _first_screen(
         self, place: SessionPosition, dropped: DroppedSession, cached: _Cached, call: _Call
@@ -440,17 +448,6 @@ class Steps:
         if screen.path and type(screen.path[-1]) is WrongPin and not (call.is_input_ignored or place.is_repeated):
             wrong_pins = (*wrong_pins, digest)
         return LastInput(digest, takes_zero, doubt, wrong_pins)
-
-
-@types.coroutine
-def _next_stage() -> Generator[None, None, None]:
-    """Let the other ready steps finish this stage first. It is a cheaper `asyncio.sleep(0)`.
-
-    A busy edge then finds all sessions, runs all menus, and stores all sessions. That saves an eighth of its CPU,
-    because one stage fits the processor's caches better than a whole step. A step that brings only the last input does
-    not pause, because a concurrent copy of an earlier request could overwrite its stored inputs.
-    """
-    yield
 
 
 def _origin_of(gateway: Gateway, step: Step, earlier: StoredSession | None, decided_ns: int) -> Origin:

@@ -180,7 +180,7 @@ async def test_a_client_that_stops_sending_and_leaves_an_answer_unread_is_discon
         writer.write_eof()
         await site.until(transport.is_closing)
         site.gate.set()
-        await asyncio.wait_for(connection.task, 30)
+        await asyncio.wait_for(connection.finished, 30)
         assert not site.server.connections
 
 

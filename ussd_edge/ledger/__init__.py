@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any, TypeVar, get_args
 
 from kibubu_client import InvalidRequestError, NotAppliedError, UnknownOutcomeError
+from kibubu_shared.process.serving_loop import NEXT_STAGE
 from ussd_edge.ledger import account, products
 from ussd_edge.ledger.caches import InstitutionCache, PhoneReader
 from ussd_edge.ledger.payments import PaymentAnswers
@@ -88,22 +89,31 @@ class LedgerAnswers:
     def __post_init__(self) -> None:
         self._shown = ShownScreens(self.records, self.origin, self.reader.msisdn)
 
-    async def run(self, asking: Asking[Result], until_s: float) -> Result:
-        """Drive the menu to its result. Ledger calls are given up at `until_s`, a time of the event loop's clock."""
+    async def run(self, asking: Asking[Result], until_s: float, in_stages: bool = False) -> Result:
+        """Drive the menu to its result. Ledger calls are given up at `until_s`, a time of the event loop's clock.
+
+        With `in_stages`, concurrent steps also take turns at the queries that need no ledger call.
+        """
         reader = self.reader
         try:
             ask = next(asking)
             while True:
-                if type(ask) is AskOffer:
-                    answer = await self._shown.offer(ask)
-                elif type(ask) is AskProfile and reader.profile is not None:
-                    answer = Answer("ok", profile=reader.profile)
+                if type(ask) is AskProfile and reader.profile is not None:
+                    answer = Answer("ok")
+                    answer.profile = reader.profile
                 elif type(ask) is AskRails and self.institutions.first_call_ended.is_set():
                     answer = self.institutions.answer
-                elif reader.payees is not None and ask == _RECENT_PAYEES:
-                    answer = account.recent_payees(reader.payees)
                 else:
-                    answer = await self.answer(ask, until_s)
+                    if in_stages:
+                        await NEXT_STAGE
+                    if type(ask) is AskOffer:
+                        answer = await self._shown.offer(ask)
+                    elif reader.payees is not None and ask == _RECENT_PAYEES:
+                        answer = account.recent_payees(reader.payees)
+                    else:
+                        answer = await self.answer(ask, until_s)
+                        if in_stages:
+                            await NEXT_STAGE
                 ask = asking.send(answer)
         except StopIteration as stop:
             result: Result = stop.value
