@@ -17,7 +17,7 @@ from node.service.settings import documents
 ROOT = Path(__file__).parents[2]
 SOURCES = {str(path.relative_to(ROOT)): path.read_text(encoding="utf-8") for path in (ROOT / "node").rglob("*.py")}
 STORE = "node/service/records/"
-BUILDS_COMMAND = re.compile(r"\bPutDocument\(|\bput_command\b|\bput_document=")
+BUILDS_COMMAND = re.compile(r"\bPutDocuments?\(|\bput_(all_)?command\b|\bput_documents?=")
 MAY_BUILD_COMMANDS = {
     "node/ledger/generation.py": "the ledger itself marks a restore",
     "node/service/rpc/audit.py": "the audit index lies below the record store",

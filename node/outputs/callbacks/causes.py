@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 import numpy as np
 from kibubu.business.v1.callbacks_pb2 import Delivery, Incoming
-from kibubu.business.v1.operations_pb2 import Operation
+from kibubu.business.v1.operations_pb2 import STATE_PENDING, Operation
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountKind, Column
@@ -43,7 +43,7 @@ _LINKED = int(TransferFlag.LINKED)
 class Cause:
     """An event in a log entry, with the callback delivery that it causes."""
 
-    offset: int  # payments first, then transfers, then commands
+    offset: int  # payments first, then transfers, then commands and their operations
     business: str
     delivery: Delivery
     operation: Operation | None = None  # as stored
@@ -131,28 +131,33 @@ class Causes:
         return balance_minor
 
     def _ended_operations(self, opened: OpenBatch) -> Iterator[Cause]:
-        entry, batch = opened.entry, opened.batch
-        commands = raft_pb2.Commands.FromString(entry.commands).commands
-        for offset, command in enumerate(commands[:], len(entry.payments) + len(entry.transfers)):
-            put = command.put_document
-            if (kind := put.kind) not in (OPERATION.name, FOLLOW_UP.name):
-                continue
-            operation = OPERATION.decode(put.body) if kind == OPERATION.name else self._reversed_by(command)
-            if operation is None:
-                continue
-            if operations.is_final(operation) and operation.callback_url and took_effect(self._store, command, opened):
-                # The ID includes the end time. After a restore, the operation may end again with another result, and
-                # the receiver must not discard that as a duplicate.
-                delivery = Delivery(registration_id=operation.registration_id)
-                delivery.customer_accounts.extend(customers_in(self._store, operation))
-                delivery.account_number, delivery.key_id = operation.account_number, operation.key_id
-                event, operation_id = delivery.event, operation.operation_id
-                event.id = f"operation_{operation_id.hex()}_{operation.end_time_ns}"
-                if kind == FOLLOW_UP.name:
-                    event.id = f"reversed_{operation_id.hex()}"
-                event.dialect, event.url = operation.dialect, operation.callback_url
-                event.create_time_ns, event.operation.operation_id = batch.timestamp_ns, operation_id
-                yield Cause(offset, operation.business, delivery, operation)
+        entry, time_ns = opened.entry, opened.batch.timestamp_ns
+        offset = len(entry.payments) + len(entry.transfers)
+        for command in raft_pb2.Commands.FromString(entry.commands).commands[:]:
+            kind, found = command.put_document.kind or command.put_documents.kind, list[Operation | None]()
+            if kind == OPERATION.name:
+                found += map(OPERATION.decode, command.put_documents.bodies[:] or [command.put_document.body])
+            elif kind == FOLLOW_UP.name:
+                found.append(self._reversed_by(command))
+            if found and took_effect(self._store, command, opened):
+                for at, one in enumerate(found, offset):
+                    if one is not None and one.state != STATE_PENDING and one.callback_url:
+                        yield Cause(at, one.business, self._delivery(one, time_ns, kind), one)
+            offset += len(found) or 1
+
+    def _delivery(self, operation: Operation, time_ns: int, kind: str) -> Delivery:
+        delivery = Delivery(registration_id=operation.registration_id)
+        delivery.customer_accounts.extend(customers_in(self._store, operation))
+        delivery.account_number, delivery.key_id = operation.account_number, operation.key_id
+        event, operation_id = delivery.event, operation.operation_id
+        # The ID includes the end time. After a restore, the operation may end again with another result, and the
+        # receiver must not discard that as a duplicate.
+        event.id = f"operation_{operation_id.hex()}_{operation.end_time_ns}"
+        if kind == FOLLOW_UP.name:
+            event.id = f"reversed_{operation_id.hex()}"
+        event.dialect, event.url = operation.dialect, operation.callback_url
+        event.create_time_ns, event.operation.operation_id = time_ns, operation_id
+        return delivery
 
     def _reversed_by(self, command: raft_pb2.Command) -> Operation | None:
         """Return the operation whose refund this command records. Such a payment has its operation's ID."""

@@ -59,6 +59,7 @@ DELIVERY = RecordType(
     prefixed_proto(pb.Delivery),
     personal=_personal,
     is_finished=lambda one: one.state != pb.DELIVERY_STATE_PENDING,
+    is_joined=True,
 )
 OUTBOX = RecordType("callback_outbox", TEXT_KEY, prefixed_proto(pb.Outbox), is_finished=never)  # by business
 PAGE = RecordType("callback_page", TEXT_KEY, prefixed_proto(pb.QueuePage), is_finished=never)  # by Queue.key_of

@@ -44,7 +44,7 @@ from node.service.payments.usage import usage_of
 from node.service.payments.view import LedgerView
 from node.service.product import Notification
 from node.service.records.codecs import BYTES, TEXT_KEY
-from node.service.records.record_type import RecordType
+from node.service.records.record_type import RecordType, writes_of
 from node.service.rpc.codec import stored_message
 from node.storage.batch_codec import OpenBatch, open_batch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
@@ -71,20 +71,22 @@ def notices_in(opened: OpenBatch, store: LedgerStore, view: LedgerView, *, all_b
 
 def _of_commands(opened: OpenBatch, store: LedgerStore, view: LedgerView, all_brief: bool) -> Iterator[Notice]:
     position, section = opened.batch.position, raft_pb2.Commands.FromString(opened.entry.commands)
-    commands = [(one, kind) for one in section.commands[:] if not (kind := one.put_document.kind) or kind in _RANKS]
-    # A write of many records has no notification, and must not count as an account's command.
-    commands = [(one, kind) for one, kind in commands if kind or not one.HasField("put_documents")]
+    commands = [(one, one.put_document.kind or one.put_documents.kind) for one in section.commands[:]]
+    commands = [(one, kind) for one, kind in commands if not kind or kind in _RANKS]
     if all_brief and not section.audit and all(kind and _NOTIFICATIONS[kind].is_optional for _, kind in commands):
         return  # Optional notifications are skipped only if the entry has no others, whose offsets would shift.
     by_pin = set() if all(kind for _, kind in commands) else set(ids_of(opened.entry.payments))
     # Notifications that older nodes do not publish come last, so that all nodes give the others the same offsets.
     for command, kind in sorted(commands, key=lambda one: _RANKS.get(one[1], 0)):
-        if kind in CONVERTERS:
-            put = command.put_document
-            put.body = store.personal.body(kind, put.key, put.body, position)
-        notice = _notice(command, view, by_owner=command.request_id in by_pin)
-        if notice is not None and took_effect(store, command, opened):
-            yield notice
+        if kind:
+            puts = writes_of(command)
+            for put in puts if kind in CONVERTERS else ():
+                put.body = store.personal.body(kind, put.key, put.body, position)
+            notices: list[Notice | None] = [_NOTIFICATIONS[kind].build(view, put) for put in puts]
+        else:
+            notices = [_notice(command, view, by_owner=command.request_id in by_pin)]
+        if (found := [one for one in notices if one is not None]) and took_effect(store, command, opened):
+            yield from found
     if section.audit:
         yield from debits_in(store, opened)
 
@@ -96,13 +98,11 @@ def took_effect(store: LedgerStore, command: raft_pb2.Command, opened: OpenBatch
 
 
 def _notice(command: raft_pb2.Command, view: LedgerView, *, by_owner: bool) -> Notice | None:
-    """Return the notification for a command, or None.
+    """Return the notification for an account's command, or None.
 
     `by_owner` means that the command was logged together with a check of the owner's PIN. A permanent PIN that an
     operator sets is the account's first PIN, and causes no notification.
     """
-    if (notification := _NOTIFICATIONS.get(command.put_document.kind)) is not None:
-        return notification.build(view, command.put_document)
     is_temporary = command.set_pin_verifier.temporary
     if command.HasField("set_pin_verifier") and (by_owner or is_temporary):
         change = feed_pb2.ACCOUNT_CHANGE_PIN_RESET if is_temporary else feed_pb2.ACCOUNT_CHANGE_PIN_CHANGED

@@ -42,7 +42,7 @@ from node.storage.books.ledger_store import StoredPayment
 
 # A request never changes, and normally expires long before it is archived.
 REQUEST = RecordType("pay-request", BYTES_KEY, plain_proto(pb.PayRequest), author="payments", is_finished=always)
-OPEN = RecordType("pay-requests-open", NUMBER_KEY, plain_proto(pb.OpenPayRequests), author="payments")
+OPEN = RecordType("pay-requests-open", NUMBER_KEY, plain_proto(pb.OpenPayRequests), author="payments", is_joined=True)
 REFUSED = RecordType("pay-request-refused", ID_KEY, DECIMAL, author="payments")  # the payment's status
 OPEN_REQUESTS_MAX = 10  # per customer
 EXPIRE_S_MIN, EXPIRE_S_MAX, EXPIRE_S_DEFAULT = 60, 7 * 24 * 3_600, 24 * 3_600

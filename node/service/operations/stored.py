@@ -25,12 +25,13 @@ from node.service.records.transaction import Transaction
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 OPERATION = RecordType(
-    "operation", BYTES_KEY, versioned_proto(Operation), is_finished=lambda one: one.state != STATE_PENDING
-)
+    "operation", BYTES_KEY, versioned_proto(Operation), is_finished=lambda one: one.state != STATE_PENDING,
+    is_joined=True,
+)  # fmt: skip
 ID_BYTES = 16
 AUTHOR = "api"
 ID_SECRET_KEY = "all"
-_PAGES = RecordType("operations-of-account", TEXT_KEY, plain_proto(Page))
+_PAGES = RecordType("operations-of-account", TEXT_KEY, plain_proto(Page), is_joined=True)
 
 
 def operation_id_of(business: str, dialect: str, idempotency_key: str, secret: bytes = b"") -> bytes:

@@ -44,6 +44,7 @@ V = TypeVar("V")
 P = ParamSpec("P")
 
 RETENTIONS: dict[str, Callable[[bytes], bool]] = {}  # see node/storage/archiver.py
+JOINED: set[str] = set()  # the types whose writes in a transaction share one command, as in `put_all`
 
 
 def always(value: object) -> bool:
@@ -76,7 +77,7 @@ class RecordType(Generic[K, V]):
     def __init__(
         self, name: str, key: Callable[[K], str], codec: Codec[V], author: str = "kibubu", *,
         personal: Callable[[Fields, str, V], V] | None = None, is_erased: Callable[[V], bool] | None = None,
-        is_finished: Callable[[V], bool] | None = None,
+        is_finished: Callable[[V], bool] | None = None, is_joined: bool = False,
     ) -> None:  # fmt: skip
         """`personal` converts a value's personal fields. `read` returns None for a value that `is_erased` accepts."""
         if not KIND_FORM.fullmatch(name):
@@ -84,6 +85,8 @@ class RecordType(Generic[K, V]):
         self.name, self.key, self.codec, self.author = name, key, codec, author
         self.encode, self.decode = codec.encode, codec.decode
         self._is_erased = is_erased
+        if is_joined:
+            JOINED.add(name)
         if is_finished is not None:
             RETENTIONS[name] = lambda body: is_finished(codec.decode(body))
         if personal is not None:
@@ -175,16 +178,10 @@ class RecordType(Generic[K, V]):
         """Return one command without a request ID for many writes, each a key, a value and the version to replace.
 
         All apply or none does, at a fraction of the cost of single commands. This needs the rules version
-        ATOMIC_GROUPS. Such writes are not encrypted, and cause no notification, callback or revocation.
+        ATOMIC_GROUPS. Such writes cause no revocation, and `written_by` does not see them.
         """
-        if self.name in CONVERTERS:
-            raise ValueError(f"records of the type {self.name} contain personal data, and must be written singly")
         keys, values, versions = zip(*writes, strict=True)
-        put = raft_pb2.PutDocuments(
-            kind=self.name, keys=map(self.key, keys), bodies=map(self.encode, values), author=author,
-            replaces_versions=versions,
-        )  # fmt: skip
-        return raft_pb2.Command(put_documents=put)
+        return put_all_command(self.name, map(self.key, keys), map(self.encode, values), author, versions)
 
     def written_again(self, current: Document) -> raft_pb2.Command:
         """Return a command without a request ID that repeats a record's current version, unless it has changed."""
@@ -212,6 +209,29 @@ def put_command(name: str, key: str, body: bytes, author: str, replaces_version:
     if replaces_version is not None:
         put.replaces_version = replaces_version
     return command
+
+
+def put_all_command(
+    name: str, keys: Iterable[str], bodies: Iterable[bytes], author: str, replaces_versions: Iterable[int]
+) -> raft_pb2.Command:
+    """Do `put_command` for many records with different keys."""
+    command = raft_pb2.Command()
+    put = command.put_documents
+    put.kind, put.author = name, author
+    put.keys.extend(keys)
+    put.bodies.extend(bodies)
+    put.replaces_versions.extend(replaces_versions)
+    return command
+
+
+def writes_of(command: raft_pb2.Command) -> list[raft_pb2.PutDocument]:
+    """Return the writes of a command that writes one record or many."""
+    if not (kind := (many := command.put_documents).kind):
+        return [command.put_document]
+    return [
+        raft_pb2.PutDocument(kind=kind, key=key, body=body, author=many.author, replaces_version=version)
+        for key, body, version in zip(many.keys, many.bodies, many.replaces_versions, strict=False)
+    ]
 
 
 async def long_read(store: LedgerReader, read: Callable[P, V], *arguments: P.args, **named: P.kwargs) -> V:

@@ -8,10 +8,11 @@ from __future__ import annotations
 import asyncio
 import struct
 import sys
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import accumulate, count, pairwise, repeat
+from functools import cached_property
+from itertools import accumulate, count, pairwise, repeat, starmap
 from typing import Any, Generic, TypeVar
 
 from kibubu.raft.v1 import raft_pb2
@@ -21,7 +22,7 @@ from node.ledger.records import TRANSFER
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.service import sources
 from node.service.limits import OUTCOME_WAIT_S
-from node.service.records.record_type import K, RecordType, V, put_command
+from node.service.records.record_type import JOINED, K, RecordType, V, put_all_command, put_command
 from node.service.rpc.admission import Admission, Applied
 from node.service.rpc.audit import Actor, current_actor, jointly, write_for
 from node.service.rpc.errors import NotAppliedError, UnknownOutcomeError
@@ -65,6 +66,15 @@ class Transaction:
         """Return the record's version including this transaction's writes, or 0 if it does not exist."""
         return self._current((record_type.name, record_type.key(key)))[0]
 
+    def read_ahead(self, record_type: RecordType[K, V], keys: Iterable[K]) -> None:
+        """Fetch records that will be read or written. One look-up finds all those that do not exist."""
+        kind, stored_keys = record_type.name, [*map(record_type.key, keys)]
+        for key, version in zip(stored_keys, self._store.current_versions(kind, stored_keys), strict=True):
+            if version:
+                self._current((kind, key))
+            else:
+                self._newest.setdefault((kind, key), (0, None))
+
     def put(self, record_type: RecordType[K, V], key: K, value: V) -> None:
         """Write a record. Of several puts to one key, only the last becomes a version."""
         name = record_type.name, record_type.key(key)
@@ -98,19 +108,32 @@ class Transaction:
 
     def commands(self, ids: Iterator[bytes] | None = None) -> list[raft_pb2.Command]:
         """Return the commands of the log entry. Transactions that are logged together can share their `ids`."""
-        ids = ids or _request_ids(self.now_ns)
         bodies = {(name, version): body for name, _, version, body in self._writes}
-        commands = list[raft_pb2.Command]()
+        joined, singles = defaultdict[str, dict[str, tuple[int, bytes]]](dict), []
         for ((kind, key), version), body in bodies.items():
-            command = put_command(kind, key, body, self._author, version - 1 if version > 0 else None)
-            command.request_id = next(ids)
-            commands.append(command)
+            if kind in JOINED and self._may_join and key not in joined[kind]:
+                joined[kind][key] = version - 1, body
+            else:
+                singles.append(put_command(kind, key, body, self._author, version - 1 if version > 0 else None))
+        commands = [*starmap(self._join, joined.items()), *singles]
         if self.many is not None:
-            if self._store.rules_at(sys.maxsize) < ATOMIC_GROUPS:  # The command would stop an older node.
+            if not self._may_join:  # The command would stop an older node.
                 raise ValueError(f"a write of many records needs rules version {ATOMIC_GROUPS}")
-            self.many.request_id = next(ids)
             commands.append(self.many)
+        for command, request_id in zip(commands, ids or _request_ids(self.now_ns), strict=False):
+            command.request_id = request_id
         return commands
+
+    @cached_property
+    def _may_join(self) -> bool:
+        return self._store.rules_at(sys.maxsize) >= ATOMIC_GROUPS
+
+    def _join(self, kind: str, writes: dict[str, tuple[int, bytes]]) -> raft_pb2.Command:
+        """Return one command for these writes. It has no unconditional form, so an overwrite names the stored version."""
+        unread = [key for key, (version, _) in writes.items() if version < 0]
+        current = dict(zip(unread, self._store.current_versions(kind, unread), strict=True)) if unread else {}
+        versions, bodies = zip(*writes.values(), strict=True)
+        return put_all_command(kind, writes, bodies, self._author, map(current.get, writes, versions))
 
     async def commit(self, admission: Admission) -> bool:
         """Log the transaction, and return whether the ledger accepted it. Raises a ServiceError."""

@@ -31,8 +31,8 @@ class NewKey:
 
 
 def has_personal_fields(command: raft_pb2.Command) -> bool:
-    action = command.WhichOneof("action")
-    return command.put_document.kind in CONVERTERS if action == "put_document" else action in _WITH_NAME
+    kind = command.put_document.kind or command.put_documents.kind
+    return kind in CONVERTERS if kind else command.WhichOneof("action") in _WITH_NAME
 
 
 def convert_command(fields: Fields, command: raft_pb2.Command) -> None:
@@ -46,6 +46,9 @@ def convert_command(fields: Fields, command: raft_pb2.Command) -> None:
     elif (convert := CONVERTERS.get(command.put_document.kind)) is not None:
         put = command.put_document
         put.body = convert(fields, put.key, put.body)
+    elif (convert := CONVERTERS.get(command.put_documents.kind)) is not None:
+        many = command.put_documents
+        many.bodies[:] = [convert(fields, key, body) for key, body in zip(many.keys, many.bodies, strict=True)]
 
 
 class CommandEncryption:

@@ -14,7 +14,7 @@ from node.ledger.documents import BODY_BYTES_MAX
 from node.ledger.entry import MalformedEntryError, encode_entry
 from node.ledger.statuses import CommandStatus as C
 from node.ledger.statuses import Status
-from node.service.payments.screening import NAMED
+from node.service.operations.personal_data import DETAILS, Details
 from node.service.records.transaction import Transaction, submit_each
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import START_NS, OneNode, raw
@@ -218,6 +218,30 @@ async def test_malformed_bulk_write_is_refused(node, admission, change, status):
     assert (applied.commands[0].status, books.state()) == (status, ({}, 0))
 
 
-def test_personal_data_cannot_be_written_in_bulk():
-    with pytest.raises(ValueError, match="personal data"):
-        NAMED.put_all([], "test")
+async def test_personal_data_in_a_bulk_write_is_encrypted_and_erased_for_each_person(node):
+    books, admission = Books(node), Leader(node).admission
+    node.encrypt()
+    people, transaction = {b"a": books.accounts["wanjiku"], b"b": books.accounts["otieno"]}, books.transaction("")
+    writes = [(key, Details(key, account, payer="Zawadi"), 0) for key, account in people.items()]
+    transaction.many = DETAILS.put_all(writes, "test")
+    assert await transaction.commit(admission)
+    assert b"Zawadi" not in node.store.export(*[node.store.applied_position] * 2, 1)[0].entry
+    erasure = raft_pb2.Command(request_id=raw(10**9), erase_account={"account_number": people[b"b"]})
+    await admission.submit(commands=[erasure])
+    assert [DETAILS.read(node.store, key).payer for key in people] == ["Zawadi", ""]
+
+
+@pytest.mark.parametrize(("rules", "commands"), [(4, 5), (5, 3)])
+async def test_joined_writes_store_the_same_versions_as_single_ones(node, admission, monkeypatch, rules, commands):
+    monkeypatch.setattr("node.service.records.transaction.JOINED", {NOTE.name})
+    books = Books(node, rules)
+    assert await books.transaction("ab").commit(admission)
+    late, transaction = books.transaction("c"), books.transaction("c", body=b"0")
+    transaction.read_ahead(NOTE, "acd")
+    assert [transaction.read(NOTE, key) for key in "acd"] == [b"x", b"0", None]
+    for body in (b"1", b"2"):
+        transaction.append(NOTE, "a", body)
+        transaction.overwrite(NOTE, "b", body)
+    assert len(transaction.commands()) == commands
+    assert [await one.commit(admission) for one in (transaction, late)] == [True, False]
+    assert [b"".join(one.body for one in NOTE.versions(node.store, key)) for key in "abc"] == [b"21x", b"21x", b"0"]

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 from typing import Any
 
 import pytest
 from kibubu.business.v1.callbacks_pb2 import Delivery, Incoming
+from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, Operation
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 
@@ -14,6 +16,7 @@ from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision, TransferCode
 from node.outputs.callbacks.records import DELIVERY, incoming_between
 from node.service.operations.personal_data import add_payer_name, remove_payer_name
+from node.service.operations.stored import OPERATION
 from tests.service.api_keys.made import put_key
 from tests.service.outputs.callbacks.office import URL, Office
 from tests.service.town import UGX
@@ -98,6 +101,22 @@ async def test_an_operation_that_ends_anew_after_a_restore_has_another_webhook_i
     for end_time_ns in (1, 2):
         office.end_operations(operation_id=b"o" * 16, end_time_ns=end_time_ns)
     assert len({one.event.id for one in await office.drain()}) == 2
+
+
+async def test_new_leader_resumes_within_a_command_that_ended_many_operations(office: Office, monkeypatch) -> None:
+    monkeypatch.setattr("node.outputs.callbacks.limits.HELD_REPORTS_MAX", 1)
+    office.node.put_rules(5)
+    ids = [bytes([at]) * 16 for at in range(4)]
+    usual = {"business": "shop", "state": STATE_COMPLETED, "callback_url": URL}
+    writes = [(one, Operation(operation_id=one, **usual), 0) for one in ids]
+    parts = writes[:3], writes[:2], writes[3:]  # The ledger refuses the second.
+    commands = [OPERATION.put_all(part, "test") for part in parts]
+    for command in commands:
+        command.request_id = os.urandom(16)
+    await office.leader.admission.submit(commands=commands)
+    await office.report(office.claim_at_once(2))
+    await office.change_leader()
+    assert [one.event.operation.operation_id for one in await office.drain()] == ids[2:]
 
 
 async def test_the_body_of_an_attempt_is_encrypted_and_erased_with_the_payer(office: Office) -> None:
