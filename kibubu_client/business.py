@@ -19,6 +19,7 @@ from kibubu_client.channels import TlsFiles
 
 SUBMISSIONS_IN_CALL_MAX, LOOKUPS_IN_CALL_MAX = 512, 100
 CALLS_IN_FLIGHT_MAX = 2  # the node processes one call while the other waits for the next micro-batch
+SUBMISSION_INTERVAL_MAX_S = 0.1
 _WEIGHT_BYTES = 1_024  # a large submission counts as several, so that a call fits in one gRPC message
 
 
@@ -48,8 +49,11 @@ class BusinessCalls(Calls):
         return await self._submissions.submit(submission, time.monotonic() + self._deadline_s, weight)
 
     async def _send_submissions(self, submissions: list[Submission], left_s: float) -> list[Answer]:
-        request = operations_pb2.SubmitOperationsRequest(submissions=submissions)
-        return list((await self._call(request, operations_pb2.SubmitOperationsResponse, left_s)).answers)
+        """Send one call. Calls start a round trip apart, so a busy leader receives fewer and larger ones."""
+        request, began_s = operations_pb2.SubmitOperationsRequest(submissions=submissions), time.monotonic()
+        response = await self._call(request, operations_pb2.SubmitOperationsResponse, left_s)
+        self._submissions.pace(min(time.monotonic() - began_s, SUBMISSION_INTERVAL_MAX_S))
+        return list(response.answers)
 
     async def get_operation(self, lookup: Lookup) -> Answer:
         weight = 1 + lookup.ByteSize() // _WEIGHT_BYTES

@@ -8,6 +8,7 @@ customer's PIN, or a consent that the customer gave with the PIN.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -22,7 +23,7 @@ from node.payments.kinds import KINDS, MERCHANT_KEYS
 from node.products.business_payments import rules
 from node.products.business_payments.orders import OutsidePayees
 from node.products.business_payments.rules import OperationPayer, valid_order
-from node.products.pay_requests.public import PayRequests, ask
+from node.products.pay_requests.public import OPEN, PayRequests, ask
 from node.products.qr.public import QR_CODE, fill_from_code
 from node.service.accounts.status import SHUT
 from node.service.api_keys.keys import Keys
@@ -116,6 +117,11 @@ class PayKind(OrderKind):
     ) -> None:
         self._view, self._paying, self._keys, self._consents = view, paying, keys, consents
         self._requests, self._outside = PayRequests(view), outside
+
+    def read_ahead(self, draft: Draft, operations: Sequence[pb.Operation]) -> None:
+        orders = [one.order.pay for one in operations]
+        parties.read_phones(self._view, [(one.payee, one.currency) for one in orders])
+        draft.read_ahead(OPEN, parties.read_phones(self._view, [(one.payer, one.currency) for one in orders]))
 
     def begin(self, draft: Draft, key: Key, operation: pb.Operation) -> Next | None:
         try:

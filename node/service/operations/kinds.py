@@ -7,17 +7,18 @@ kinds, so a kind does not implement them.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable
-from typing import NamedTuple, Protocol
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Protocol
 
 from kibubu.business.v1.keys_pb2 import Key
 from kibubu.business.v1.operations_pb2 import BatchSlice, Operation, Pay
+from msgspec import Struct
 
 from node.ledger.statuses import PaymentStatus
 from node.service.operations.stored import Draft
 
 
-class Next(NamedTuple):
+class Next(Struct, frozen=True):
     """Says when to advance a pending operation again, in addition to whenever it is woken."""
 
     time_ns: int = 0  # 0 for no fixed time
@@ -38,6 +39,10 @@ class OrderKind(ABC):
 
     store_slice: Callable[[Key, Operation, BatchSlice], Awaitable[None]]
     """Only for batches: stores rows that are sent ahead of their order."""
+
+    def read_ahead(self, draft: Draft, operations: Sequence[Operation]) -> None:
+        """Fill the caches that `begin` will read. A look-up costs much less in a loop of its own."""
+        return
 
     @abstractmethod
     def begin(self, draft: Draft, key: Key, operation: Operation) -> Next | None:

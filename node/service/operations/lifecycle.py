@@ -9,7 +9,9 @@ Nothing here awaits. Each step writes to the transaction of the current batch.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Container, Mapping
+from collections.abc import Container, Mapping, Sequence
+from contextlib import suppress
+from itertools import groupby
 
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
@@ -72,6 +74,13 @@ class Lifecycle:
 
     def kind_of(self, operation: Operation) -> OrderKind:
         return self._kinds[operation.order.WhichOneof("kind") or ""]
+
+    def read_ahead(self, draft: OperationBatch, operations: Sequence[Operation]) -> None:
+        """Read together what creating these operations will need."""
+        with suppress(Exception):  # Each operation then reads for itself, so the error fails only one.
+            draft.read_ahead(stored.OPERATION, [one.operation_id for one in operations])
+            for kind, of_kind in groupby(operations, self.kind_of):
+                kind.read_ahead(draft, [*of_kind])
 
     def create(self, draft: OperationBatch, key: Key, operation: Operation, *, keeps_refusals: bool) -> None:
         """Create an operation.

@@ -85,7 +85,7 @@ class Operations:
         if self._ids.needs_secret():
             await self.write(self._ids.make_secret)
         changes: list[Callable[[OperationBatch], tuple[Key, Answer]]] = []
-        is_keyed = self._ids.secret() is not None
+        is_keyed, unread = self._ids.secret() is not None, list[Operation]()
         for submission in submissions:
             try:
                 key = parties.key_of(self._keys, submission.credential)
@@ -95,7 +95,8 @@ class Operations:
                 answer = self._new(key, submission)
                 if (prepare := self._lifecycle.kind_of(answer.operation).prepare) is not None:
                     await self._prepare(prepare, key, answer.operation)
-                changes.append(partial(self._submit, key, answer, submission, is_keyed))
+                unread.append(answer.operation)
+                changes.append(partial(self._submit, key, answer, submission, is_keyed, unread))
             except RefusedError as error:
                 changes.append(partial(_refuse, error))
         return [self._answer(result) for result in await self.rounds.write_all(changes)]
@@ -159,8 +160,12 @@ class Operations:
                 new.order.refused.CopyFrom(error.refusal)
 
     def _submit(
-        self, key: Key, answer: Answer, submission: Submission, is_keyed: bool, draft: OperationBatch
-    ) -> tuple[Key, Answer]:
+        self, key: Key, answer: Answer, submission: Submission, is_keyed: bool, unread: list[Operation],
+        draft: OperationBatch,
+    ) -> tuple[Key, Answer]:  # fmt: skip
+        if len(unread) > 1:  # The first submission of a call reads for all.
+            self._lifecycle.read_ahead(draft, unread)
+            unread.clear()
         new = answer.operation
         if (first := draft.operation(new.operation_id)) is not None:
             if not is_repeat(self._key_ring, first, submission) or not parties.concerns(key, first):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from kibubu.business.v1.accounts_pb2 import Consent
@@ -94,6 +94,16 @@ def named_account(key: Key, party: Party, currency: str) -> KeyAccount | None:
             if number in ("", own.number) and kind in ("", "short_code", own.kind) and currency in ("", own.currency):
                 return own
     return None
+
+
+def read_phones(view: LedgerView, named: Iterable[tuple[Party, str]]) -> list[int]:
+    """Return the accounts of the phone numbers among these parties and currencies, and cache what `find` reads."""
+    phones = [(currency, one.number) for one, currency in named if one.kind == "msisdn" and currency in CURRENCIES]
+    found = [view.parties.customer(*one) for one in phones if len(one[1]) <= NUMBER_CHARACTERS_MAX]
+    accounts = [one for one in found if view.store.account_kind(one)]
+    for account in accounts:
+        view.parties.name_of(account)
+    return accounts
 
 
 def find(view: LedgerView, key: Key, party: Party, currency: str) -> Party:

@@ -12,6 +12,7 @@ import logging
 import traceback
 from collections import Counter, OrderedDict
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
+from contextlib import suppress
 from itertools import islice
 from typing import TypeVar
 
@@ -46,6 +47,9 @@ from node.storage.damage import STORAGE_FAILURES
 
 _log = logging.getLogger("kibubu.service")
 POLL_S = 0.1
+# After a batch that opens CROWD_MIN operations, due ones wait for the next caller's log entry. They wait at most
+# LINGER_BATCHES times as long as that batch took, so the wait is noticeable only on a busy leader.
+CROWD_MIN, LINGER_BATCHES, LINGER_MAX_S = 4, 3, 0.1
 _AFTER_FAULT_S = 10
 T = TypeVar("T")
 _PAGES = RecordType("operations-open", TEXT_KEY, plain_proto(OpenOperationsPage))
@@ -157,6 +161,7 @@ class OperationWriter(Writer[OperationBatch]):
         self._open = OpenOperations()
         self._polled_ns = view.time_ns()
         self._task: asyncio.Task[None] | None = None
+        self._has_caller, self._linger_until_s = asyncio.Event(), 0.0
 
     async def write_all(self, changes: Sequence[Callable[[OperationBatch], T]]) -> list[T | Exception]:
         """Run the changes, and return each one's result or exception once logged.
@@ -167,6 +172,7 @@ class OperationWriter(Writer[OperationBatch]):
             raise self._guard.queue_full("commands", "too many operations are queued; nothing was applied")
         future = asyncio.get_running_loop().create_future()
         self._enqueue(changes, future)
+        self._has_caller.set()
         self._start()
         results: list[T | Exception] = await future
         return results
@@ -201,17 +207,29 @@ class OperationWriter(Writer[OperationBatch]):
 
     async def _write_while_needed(self) -> None:
         try:
-            await self._load_schedule()
-            # Operations that fall due between two polls join a batch, but do not start one.
-            while self._calls or self.agenda.has_due(self._polled_ns):
-                await self._write_batch(
-                    OperationBatch(self._view.store, self._view.time_ns(), self._claims, self._open)
-                )
-                await self._load_schedule()
+            loop = asyncio.get_running_loop()
+            while await self._has_batch():
+                began_s = loop.time()
+                draft = OperationBatch(self._view.store, self._view.time_ns(), self._claims, self._open)
+                await self._write_batch(draft)
+                if len(draft.opened) >= CROWD_MIN:
+                    self._linger_until_s = loop.time() + min((loop.time() - began_s) * LINGER_BATCHES, LINGER_MAX_S)
         except Exception as error:
             self._give_up(error)
         finally:
             self._task = None
+
+    async def _has_batch(self) -> bool:
+        """Wait for a caller if one is expected, and return whether there is anything to write."""
+        is_expected = not self._calls and asyncio.get_running_loop().time() < self._linger_until_s
+        if is_expected and 0 < len(self.agenda.woken) < ROUND_CHANGES_MAX:
+            self._has_caller.clear()
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(self._linger_until_s):
+                    await self._has_caller.wait()
+        await self._load_schedule()
+        # Operations that fall due between two polls join a batch, but do not start one.
+        return bool(self._calls) or self.agenda.has_due(self._polled_ns)
 
     async def _load_schedule(self) -> None:
         while not self._term or self._term != self._admission.ready_term:

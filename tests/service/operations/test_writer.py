@@ -19,7 +19,7 @@ from node.consensus.contract import EngineStatus, ProposalCallback, ProposalOutc
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import FraudDecision
 from node.service.fraud.client import Scores
-from node.service.operations import stored
+from node.service.operations import stored, writer
 from node.service.operations.lifecycle import SPENDING
 from node.service.operations.stored import OPERATION
 from node.service.operations.writer import OpenOperations
@@ -177,6 +177,29 @@ def _without_threads_and_timers(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr(asyncio, "to_thread", in_turn)
     monkeypatch.setattr(admission, "CROWD_MIN", 1 << 30)
+    monkeypatch.setattr(writer, "LINGER_MAX_S", 0)
+
+
+@pytest.mark.parametrize(("count", "entries"), [(writer.CROWD_MIN - 1, 3), (writer.CROWD_MIN, 2)])
+async def test_ending_waits_for_the_next_submission_only_under_load(shop: Shop, monkeypatch, count, entries) -> None:
+    monkeypatch.setattr(writer, "LINGER_MAX_S", 60)
+    monkeypatch.setattr(writer, "LINGER_BATCHES", 10**9)
+    first, *_ = await shop.submit_all([shop.submission(pay(shop.customer, shop.till)) for _ in range(count)])
+    position = shop.store.applied_position
+    await shop.enter_pin(first.operation)
+    for _ in range(20):
+        await asyncio.sleep(0)
+    await shop.submit(pay(shop.friend, shop.till))
+    assert ending(await shop.get(operation_id=first.operation.operation_id)) == "completed"
+    assert shop.store.applied_position - position == entries
+
+
+async def test_unreadable_name_fails_only_its_own_submission(shop: Shop, monkeypatch) -> None:
+    monkeypatch.setattr(
+        shop.leader.view.parties, "name_of", {shop.till.account: "A", shop.friend.account: "B"}.__getitem__
+    )
+    answers = await shop.submit_all([shop.submission(pay(one, shop.till)) for one in (shop.friend, shop.customer)])
+    assert [*map(ending, answers)] == ["pending", "unavailable"]
 
 
 async def endings_of_all_seeds(folder: Path) -> Counter[str]:
