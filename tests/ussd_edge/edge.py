@@ -3,6 +3,7 @@ each payment under its id, as the ledger does."""
 
 from __future__ import annotations
 
+import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
@@ -16,6 +17,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 
 from kibubu_client import Client, TlsFiles
 from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
+from kibubu_shared.process.serving_loop import Lockstep, LockstepTask
 from tests.kibubu_client.scripted import NOT_LEADER, ScriptedNode
 from tests.ussd_edge.wires import CODE
 from ussd_edge.app import EdgeSettings, GatewaySettings, UssdApp
@@ -196,13 +198,17 @@ async def running_edge(
 @asynccontextmanager
 async def serving(app: UssdApp, address: str = "127.0.0.1") -> AsyncIterator[httpx.AsyncClient]:
     """Hands requests to the application without a socket. test_http_server.py has the server."""
+    lockstep = Lockstep()
 
     async def answer(sent: httpx.Request) -> httpx.Response:
         headers = {name.lower(): value for name, value in reversed(sent.headers.raw)}
         if b"x-forwarded-for" in headers:
             headers[b"x-forwarded-for"] = ",".join(sent.headers.get_list("x-forwarded-for")).encode("latin-1")
         body = sent.content if len(sent.content) <= BODY_BYTES_MAX else None
-        response = await app.answer(Request(sent.method, sent.url.path, sent.url.query, headers, body, address))
+        request, answers = Request(sent.method, sent.url.path, sent.url.query, headers, body, address), asyncio.Queue()
+        LockstepTask(lockstep, answers.put_nowait).start(app.answer(request))
+        if isinstance(response := await answers.get(), BaseException):
+            raise response
         headers = [(b"content-type", response.content_type), *response.headers]
         return httpx.Response(response.status, headers=headers, content=response.body)
 
