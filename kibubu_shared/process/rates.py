@@ -19,8 +19,7 @@ class RateLimit:
         self._full_at_s: OrderedDict[str, float] = OrderedDict()
 
     def allows(self, key: str, now_s: float) -> bool:
-        full_at_s = self._full_at_s.get(key, now_s)
-        full_at_s = (full_at_s if full_at_s > now_s else now_s) + self._step_s
+        full_at_s = max(self._full_at_s.get(key, now_s), now_s) + self._step_s
         if full_at_s - now_s > self._allowed_s:
             return False
         self._keep(key, full_at_s)
