@@ -30,7 +30,7 @@ from tests.service.products.savings.bank import offer
 
 pytestmark = pytest.mark.timeout(300)  # the first payment of a machine waits for the compiler
 COUNT, NODE = 40, str(Path(node.__file__).parent)
-# Log entries and records for COUNT payments together. Then the most calls of the node's Python functions for each
+# Log entries and commands for COUNT payments together. Then the most calls of the node's Python functions for each
 # payment: on the leader, including applying, and on the follower that serves the SMS outbox and the console's index.
 BUDGETS = {
     "send": (1, 0, 42, 24),
@@ -41,8 +41,9 @@ BUDGETS = {
     "save": (1, 0, 52, 31),
     "overdraft": (1, 0, 62, 52),
     "airtime": (4, 3, 150, 42),
-    "request": (4, 165, 465, 65),
+    "request": (4, 9, 416, 50),
 }
+RECORDS_MAX = 165  # A command can write many records. Requests to pay write the most.
 
 
 class Platform:
@@ -147,8 +148,9 @@ async def test_payment_stays_within_its_entries_records_and_calls(tmp_path, kind
         assert all(page.position > store.applied_position for page in pages)
         assert len(pages[1].content.brief_payments.position) >= COUNT
     entries = [decode_entry(one.entry) for one in store.export(first, store.applied_position, 1 << 30)]
-    records = sum(len(raft_pb2.Commands.FromString(one.commands).commands) for one in entries)
+    commands = [command for one in entries for command in raft_pb2.Commands.FromString(one.commands).commands]
     writing.cancel()
     platform.bank.close()
-    spent = len(entries), records, len(on_leader) / COUNT, len(on_follower) / COUNT
+    spent = len(entries), len(commands), len(on_leader) / COUNT, len(on_follower) / COUNT
     assert all(one <= most for one, most in zip(spent, BUDGETS[kind], strict=True)), (kind, spent)
+    assert sum(len(one.put_documents.keys) or 1 for one in commands) <= RECORDS_MAX

@@ -13,6 +13,9 @@ whose versions are their items. With `is_finished`, a replaced version leaves on
 archived, and a finished version leaves with its own entry. Reads then use the archive, which is slower.
 `is_finished=never` thus moves only the replaced versions. A new retention applies only to newly archived entries.
 
+With `is_joined`, a transaction's writes of the type share one command, as in `put_all`. Its `overwrite` is then refused
+after a concurrent write, so use that only in a single writer.
+
 A type whose records contain personal data declares those fields. They are then encrypted in the log, decrypted by every
 read, and empty once the person is erased:
 
@@ -44,7 +47,7 @@ V = TypeVar("V")
 P = ParamSpec("P")
 
 RETENTIONS: dict[str, Callable[[bytes], bool]] = {}  # see node/storage/archiver.py
-JOINED: set[str] = set()  # the types whose writes in a transaction share one command, as in `put_all`
+JOINED: set[str] = set()  # the types that are declared with `is_joined`
 
 
 def always(value: object) -> bool:

@@ -129,7 +129,7 @@ class Transaction:
         return self._store.rules_at(sys.maxsize) >= ATOMIC_GROUPS
 
     def _join(self, kind: str, writes: dict[str, tuple[int, bytes]]) -> raft_pb2.Command:
-        """Return one command for these writes. It has no unconditional form, so an overwrite names the stored version."""
+        """Return one command for these writes. It is always conditional, so overwrites name the stored version."""
         unread = [key for key, (version, _) in writes.items() if version < 0]
         current = dict(zip(unread, self._store.current_versions(kind, unread), strict=True)) if unread else {}
         versions, bodies = zip(*writes.values(), strict=True)
