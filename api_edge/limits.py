@@ -15,7 +15,7 @@ REQUESTS_AT_ONCE_MAX = 2_048  # below CONNECTIONS_MAX, so that overload is refus
 LEDGER_DEADLINE_S = 8.0  # long enough for an election
 STOP_S = LEDGER_DEADLINE_S + 2  # how long requests in flight may continue after SIGTERM
 
-KEY_FRESH_S = 2.0  # an older cached credential is checked again in the background
+KEY_FRESH_S = 1.0  # an older cached credential is checked again in the background
 KEY_STALE_S = 3.0  # with an older cached credential, requests wait for the new check
 AUTHORIZATIONS_REMEMBERED_MAX = 1_024  # the size of the cache of parsed Authorization headers
 CREDENTIALS_MAX = 50_000  # the size of the credential cache
