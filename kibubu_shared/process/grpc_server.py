@@ -15,7 +15,7 @@ from collections.abc import Callable, Coroutine, Iterable, Sequence
 from typing import Any
 
 import grpc
-from grpc._cython import cygrpc
+from grpc._cython import cygrpc  # type: ignore[attr-defined, unused-ignore]  # varies with mypy's cache
 from grpc.aio._server import Server
 
 ACCEPTORS_PER_METHOD = 4  # Each accepts at most one call in an iteration, so a burst cannot crowd out other work.

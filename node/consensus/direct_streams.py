@@ -13,7 +13,7 @@ from typing import Any
 
 import grpc
 from grpc import _server as served
-from grpc._cython import cygrpc  # type: ignore[attr-defined]  # the stubs leave it out; grpcio is pinned
+from grpc._cython import cygrpc  # type: ignore[attr-defined, unused-ignore]  # varies with mypy's cache
 
 _SEND = cygrpc.OperationType.send_message
 _RECEIVED = served._RECEIVE_MESSAGE_TOKEN
