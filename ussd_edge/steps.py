@@ -369,7 +369,7 @@ class Steps:
             answers, cached.progress = self._answers(cached, place.origin), Progress()
             cached.answers = answers
         asking = run_menu(place.inputs, cached.phone, is_resumed=place.is_resumed, progress=cached.progress)
-        return answers.run(asking, call.until_s, call.step.phase is _PATH)
+        return answers.run(asking, call.until_s, in_stages=call.step.phase is _PATH)
 
     async def _first_screen(
         self, place: SessionPosition, dropped: DroppedSession, cached: _Cached, call: _Call

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import inspect
 import socket
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVarTuple, cast
@@ -86,6 +87,11 @@ class Lockstep:
             self._loop.call_soon(self._run)
         self._ready.append(task)
 
+    def resume(self, task: LockstepTask) -> None:
+        """Run the task's next stage now. Another iteration of a busy loop would bring its time-outs closer."""
+        if self._run_stage([task]):
+            self.schedule(task)
+
     def _run(self) -> None:
         tasks, self._ready = self._ready, []
         for _ in range(STAGES_IN_ITERATION_MAX):
@@ -98,7 +104,7 @@ class Lockstep:
         """Resume each task once, and return those that can go on at once."""
         loop, enter, leave, ready = self._loop, asyncio._enter_task, asyncio._leave_task, []
         for task in tasks:
-            enter(loop, task)
+            enter(loop, task)  # for `asyncio.current_task`
             try:
                 if task.must_cancel:
                     task.must_cancel = False
@@ -113,8 +119,9 @@ class Lockstep:
                 if future is None:
                     ready.append(task)
                 else:
-                    future._asyncio_future_blocking, task.awaited = False, future
+                    future._asyncio_future_blocking, task.awaited = False, future  # as in `asyncio.Task`
                     future.add_done_callback(task.wake)
+                    task.must_cancel = task.must_cancel and not future.cancel()
             finally:
                 leave(loop, task)
         return ready
@@ -140,7 +147,10 @@ class LockstepTask:
 
     def wake(self, _: object) -> None:
         self.awaited = None
-        self._lockstep.schedule(self)
+        self._lockstep.resume(self)
+
+    def done(self) -> bool:
+        return inspect.getcoroutinestate(self.coroutine) == inspect.CORO_CLOSED
 
     def cancel(self) -> None:
         self._cancellations += 1

@@ -6,7 +6,6 @@ role on a real cluster are in tests/chaos/test_follower_reads.py.
 
 from __future__ import annotations
 
-import asyncio
 import sys
 from pathlib import Path
 from urllib.parse import urlencode
@@ -15,6 +14,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 import ussd_edge
+from tests.lockstep import in_lockstep
 from tests.service.one_node import PIN
 from tests.ussd_edge.edge import KEY, OPEN
 from tests.ussd_edge.wires import CODE, AfricasTalking
@@ -86,7 +86,7 @@ async def test_concurrent_steps_finish_each_stage_together(streets, monkeypatch)
         record(Steps, "_find_by_path")
         record(Steps, "_menu_screen")
         record(DroppedSessions, "remember")
-        await asyncio.gather(*(streets.app.answer(request(session, ["1"])) for session in "ab"))
+        await in_lockstep(*(streets.app.answer(request(session, ["1"])) for session in "ab"))
     assert stages == ["_find_by_path"] * 2 + ["_menu_screen"] * 2 + ["remember"] * 2
 
 

@@ -89,18 +89,17 @@ class LedgerAnswers:
     def __post_init__(self) -> None:
         self._shown = ShownScreens(self.records, self.origin, self.reader.msisdn)
 
-    async def run(self, asking: Asking[Result], until_s: float, in_stages: bool = False) -> Result:
+    async def run(self, asking: Asking[Result], until_s: float, *, in_stages: bool = False) -> Result:
         """Drive the menu to its result. Ledger calls are given up at `until_s`, a time of the event loop's clock.
 
-        With `in_stages`, concurrent steps also take turns at the queries that need no ledger call.
+        With `in_stages`, the step pauses before most queries and after each ledger call (see `Lockstep`).
         """
         reader = self.reader
         try:
             ask = next(asking)
             while True:
                 if type(ask) is AskProfile and reader.profile is not None:
-                    answer = Answer("ok")
-                    answer.profile = reader.profile
+                    answer = Answer("ok", profile=reader.profile)
                 elif type(ask) is AskRails and self.institutions.first_call_ended.is_set():
                     answer = self.institutions.answer
                 else:

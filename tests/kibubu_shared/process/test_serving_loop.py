@@ -15,10 +15,9 @@ from kibubu_shared.process.serving_loop import (
     ACCEPTS_IN_ITERATION_MAX,
     NEXT_STAGE,
     STAGES_IN_ITERATION_MAX,
-    Lockstep,
-    LockstepTask,
     ServingLoop,
 )
+from tests.lockstep import in_lockstep
 
 
 def waiting_clients(stack, server, count):
@@ -78,14 +77,6 @@ def test_every_connection_of_a_burst_needs_tls(tmp_path, caplog):
     assert not [one for one in caplog.records if one.name == "asyncio" and one.levelname == "ERROR"]
 
 
-def in_lockstep(*coroutines):
-    """Return a future of the coroutines' results or exceptions."""
-    lockstep, results = Lockstep(), [asyncio.Future() for _ in coroutines]
-    for coroutine, result in zip(coroutines, results, strict=True):
-        LockstepTask(lockstep, result.set_result).start(coroutine)
-    return asyncio.gather(*results)
-
-
 async def test_coroutines_finish_each_stage_together_even_if_one_fails():
     stages = []
 
@@ -133,3 +124,30 @@ async def test_a_cancellation_just_after_the_awaited_result_is_not_lost():
         await future
 
     assert list(map(type, await in_lockstep(wait()))) == [asyncio.CancelledError]
+
+
+async def test_a_coroutine_resumes_as_early_as_a_task_would():
+    async def is_late():
+        future, later = asyncio.Future(), []
+        asyncio.get_running_loop().call_soon(future.add_done_callback, later.append)
+        asyncio.get_running_loop().call_soon(future.set_result, None)
+        await future
+        return bool(later)
+
+    assert await in_lockstep(is_late()) == [await is_late()] == [False]
+
+
+async def test_a_coroutine_can_cancel_itself_and_use_a_task_group():
+    async def cancel_self():
+        asyncio.current_task().cancel()
+        await asyncio.Future()
+
+    async def fail_in_group():
+        async with asyncio.TaskGroup() as group:
+            group.create_task(asyncio.wait_for(asyncio.Future(), 0))
+            await asyncio.Future()
+
+    assert list(map(type, await in_lockstep(cancel_self(), fail_in_group()))) == [
+        asyncio.CancelledError,
+        ExceptionGroup,
+    ]
