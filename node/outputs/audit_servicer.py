@@ -144,6 +144,8 @@ def _command(store: LedgerStore, opened: OpenBatch, command: raft_pb2.Command, w
         shows_key = put.kind in (*documents.KINDS, proposals.PROPOSAL.name)
         change.document = f"{put.kind}/{put.key}" if shows_key else put.kind
         change.account_number = int(put.key) if put.kind == EXPORT.name else 0
+    elif action == "put_documents":
+        change.document = command.put_documents.kind
     return change
 
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 import numpy as np
 from kibubu.business.v1.callbacks_pb2 import Delivery, Incoming
-from kibubu.business.v1.operations_pb2 import STATE_PENDING, Operation
+from kibubu.business.v1.operations_pb2 import Operation
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountKind, Column
@@ -141,7 +141,7 @@ class Causes:
                 found.append(self._reversed_by(command))
             if found and took_effect(self._store, command, opened):
                 for at, one in enumerate(found, offset):
-                    if one is not None and one.state != STATE_PENDING and one.callback_url:
+                    if one is not None and operations.is_final(one) and one.callback_url:
                         yield Cause(at, one.business, self._delivery(one, time_ns, kind), one)
             offset += len(found) or 1
 

@@ -41,7 +41,7 @@ class OrderKind(ABC):
     """Only for batches: stores rows that are sent ahead of their order."""
 
     def read_ahead(self, draft: Draft, operations: Sequence[Operation]) -> None:
-        """Fill the caches that `begin` will read. A look-up costs much less in a loop of its own."""
+        """Fill the caches that `begin` will read. Look-ups are faster when made together."""
         return
 
     @abstractmethod

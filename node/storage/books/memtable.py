@@ -35,6 +35,7 @@ from node.ledger.tables import IdTable
 from node.storage.books import documents
 
 COMMAND_BYTES = 1_500  # the memory that a new account's name, handles and request use
+DOCUMENT_BYTES = 350  # the same for a document without its body; one command can write many
 _KEYED = np.dtype({"names": ["key"], "formats": ["V16"], "itemsize": PAYMENT.itemsize})  # a record starts with its ID
 
 _REQUEST = struct.Struct("<16sHxxxxxxQQq")
@@ -91,6 +92,7 @@ class Memtable:
             versions.append(document)
         self.kinds_set.add(kind)
         self.documents_set += 1
+        self.bytes_held += DOCUMENT_BYTES + len(document.body)
 
     def destroy_key(self, erasure: Erasure) -> None:
         self.customer_keys[erasure.key_id] = b""

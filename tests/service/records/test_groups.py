@@ -245,3 +245,11 @@ async def test_joined_writes_store_the_same_versions_as_single_ones(node, admiss
     assert len(transaction.commands()) == commands
     assert [await one.commit(admission) for one in (transaction, late)] == [True, False]
     assert [b"".join(one.body for one in NOTE.versions(node.store, key)) for key in "abc"] == [b"21x", b"21x", b"0"]
+
+
+async def test_each_record_of_a_bulk_write_counts_towards_the_next_checkpoint(node, admission):
+    transaction = Books(node).transaction("")
+    transaction.many = NOTE.put_all([(str(key), bytes(400), 0) for key in range(100)], "test")
+    before = node.store._active.bytes_held
+    assert await transaction.commit(admission)
+    assert node.store._active.bytes_held - before > 2 * 100 * 400  # Each body is in the entry and in its document.

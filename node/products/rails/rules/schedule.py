@@ -23,9 +23,7 @@ from node.service.payments.view import LedgerView
 
 LEASE_NS = 60 * 10**9
 QUERY_PAUSE_NS_MIN, QUERY_PAUSE_NS_MAX = 2 * 10**9, 600 * 10**9
-CALLBACK_WAIT_NS = (
-    16 * 10**9
-)  # the shortest pause while a partner's callbacks arrive, which makes most queries needless
+CALLBACK_WAIT_NS = 16 * 10**9  # replaces shorter pauses while a partner's callbacks arrive
 CALLBACKS_RECENT_NS, EARLY_CALLBACKS_MAX = 60 * 10**9, 2_000
 
 
@@ -161,7 +159,10 @@ class OutgoingSchedule:
             self._plan_query(entry, now_ns, is_leased=False)
 
     def note_callback(self, partner: str, provider_reference: str, now_ns: int) -> Outgoing | None:
-        """Return the pending payment with this reference. A callback can overtake the report of its reference."""
+        """Return the pending payment with this reference, and note that its partner sends callbacks.
+
+        An unknown reference is remembered, because a callback can overtake the report that names it.
+        """
         if (entry := self._by_reference.get((partner, provider_reference))) is not None:
             self._calls_back_until_ns[partner] = now_ns + CALLBACKS_RECENT_NS
             return entry.standing.payment
