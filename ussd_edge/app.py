@@ -30,7 +30,6 @@ from kibubu_client.currencies import currency_of
 from kibubu_shared.process.addresses import Network, caller_address
 from kibubu_shared.process.rates import RateLimit
 from kibubu_shared.process.readiness import NO_LEADER, Readiness
-from kibubu_shared.process.serving_loop import NEXT_STAGE
 from ussd_edge import browser, limits
 from ussd_edge.catalogues import Languages, load_words
 from ussd_edge.gateways import GATEWAYS, interface
@@ -38,6 +37,7 @@ from ussd_edge.gateways.interface import BadRequestError, Gateway, HttpCall, NoS
 from ussd_edge.guard import Access, ForbiddenError, Refusal, admitted
 from ussd_edge.http_server import Request, Response
 from ussd_edge.ledger.caches import InstitutionCache
+from ussd_edge.lockstep import NEXT_STAGE
 from ussd_edge.menu import texts
 from ussd_edge.menu.layouts import CLASSIC, Layout
 from ussd_edge.menu.paging import Screen

@@ -26,8 +26,8 @@ import httptools
 from msgspec import Struct
 
 from kibubu_shared.process.http import HEAD_BYTES_MAX, KEEP_ALIVE_S, REQUEST_S, STOP_S
-from kibubu_shared.process.serving_loop import Lockstep, LockstepTask
 from ussd_edge.limits import BODY_BYTES_MAX, CONNECTIONS_MAX
+from ussd_edge.lockstep import Lockstep, LockstepTask
 
 PLAIN_TEXT = b"text/plain; charset=utf-8"
 _REQUEST_BYTES_MAX = HEAD_BYTES_MAX + 2 * BODY_BYTES_MAX  # with the framing and trailers of a chunked body

@@ -24,13 +24,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from kibubu_client import Client, KibubuError
-from kibubu_shared.process.serving_loop import NEXT_STAGE
 from ussd_edge import limits, session_position
 from ussd_edge.catalogues import Languages
 from ussd_edge.gateways.interface import Gateway, Phase, Step
 from ussd_edge.ledger import Deadlines, LedgerAnswers
 from ussd_edge.ledger.caches import InstitutionCache, PhoneReader
 from ussd_edge.limits import LIVE_SESSION_MS_MAX, REPLAY_MS_MAX, RETRY_MS_MAX, SESSION_S_MAX, SHOWN_SCREEN_S_MAX
+from ussd_edge.lockstep import NEXT_STAGE
 from ussd_edge.menu import fields, resuming, texts
 from ussd_edge.menu.answers import MAY_BE_STOPPED, SESSION_LOST
 from ussd_edge.menu.marks import Input, Mark, WrongPin, stoppable_s, text_of

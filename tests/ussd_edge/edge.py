@@ -17,13 +17,13 @@ from prometheus_client import CollectorRegistry, generate_latest
 
 from kibubu_client import Client, TlsFiles
 from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
-from kibubu_shared.process.serving_loop import Lockstep, LockstepTask
 from tests.kibubu_client.scripted import NOT_LEADER, ScriptedNode
 from tests.ussd_edge.wires import CODE
 from ussd_edge.app import EdgeSettings, GatewaySettings, UssdApp
 from ussd_edge.gateways import GATEWAYS
 from ussd_edge.http_server import Request
 from ussd_edge.limits import BODY_BYTES_MAX
+from ussd_edge.lockstep import Lockstep, LockstepTask
 from ussd_edge.store import EmbeddedStore, SessionStore
 
 PIN, PAYER, KEY = "2468", "254712000001", b"k" * 32

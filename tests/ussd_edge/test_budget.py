@@ -14,9 +14,9 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 import ussd_edge
-from tests.lockstep import in_lockstep
 from tests.service.one_node import PIN
 from tests.ussd_edge.edge import KEY, OPEN
+from tests.ussd_edge.lockstep import in_lockstep
 from tests.ussd_edge.wires import CODE, AfricasTalking
 from ussd_edge.app import EdgeSettings, UssdApp
 from ussd_edge.http_server import Request

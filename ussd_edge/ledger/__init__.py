@@ -11,11 +11,11 @@ from dataclasses import dataclass, field
 from typing import Any, TypeVar, get_args
 
 from kibubu_client import InvalidRequestError, NotAppliedError, UnknownOutcomeError
-from kibubu_shared.process.serving_loop import NEXT_STAGE
 from ussd_edge.ledger import account, products
 from ussd_edge.ledger.caches import InstitutionCache, PhoneReader
 from ussd_edge.ledger.payments import PaymentAnswers
 from ussd_edge.limits import HINT_DEADLINE_S
+from ussd_edge.lockstep import NEXT_STAGE
 from ussd_edge.menu import asks
 from ussd_edge.menu.answers import NOT_APPLIED, SESSION_LOST, UNKNOWN, Answer
 from ussd_edge.menu.asks import Asking, AskOffer, AskProfile, AskRails, Result

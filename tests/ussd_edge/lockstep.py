@@ -2,7 +2,7 @@
 
 import asyncio
 
-from kibubu_shared.process.serving_loop import Lockstep, LockstepTask
+from ussd_edge.lockstep import Lockstep, LockstepTask
 
 
 def in_lockstep(*coroutines):
