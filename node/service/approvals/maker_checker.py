@@ -23,7 +23,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.service.approvals.maker_checker_rules import Allowances, Use
 from node.service.limits import PROPOSALS_SHOWN_MAX
-from node.service.records.record_type import K, RecordType, RecordVersion, V
+from node.service.records.record_type import K, RecordType, RecordVersion, V, writes_of
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import AuthContext, is_same_person, person_key, person_of, role_of
 from node.service.rpc.roles import STAFF
@@ -229,8 +229,8 @@ def rejection_reason(store: LedgerStore, request: ApprovalRequest) -> str:
     (batch,) = store.export(decision.position, decision.position, 1)
     section = raft_pb2.Commands.FromString(open_batch(batch).entry.commands)
     if isinstance(decision, RecordVersion):
-        written = [(one.put_document.key, one.put_document.body) for one in section.commands]
-        field, offset = "commands", written.index((decision.key, decision.body))
+        written = [[(put.key, put.body) for put in writes_of(one)] for one in section.commands]
+        field, offset = "commands", [(decision.key, decision.body) in own for own in written].index(True)
     else:
         field, offset = "transfers", decision.offset
     own = (one for one in section.audit if one.reason and is_same_person(one.person, request.checker))
