@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 from urllib.parse import urlencode
 
 import pytest
@@ -58,7 +59,9 @@ async def cost_of(app, client, sent):
     return response.body.decode(), list(client.calls), calls
 
 
-async def test_each_screen_of_a_send_stays_within_its_calls(streets):
+async def test_each_screen_of_a_send_stays_within_its_calls(streets, monkeypatch):
+    monkeypatch.setattr("ussd_edge.ledger.CHECK_EVERY_S", 3_600)  # Periodic work must not count for a screen.
+    monkeypatch.setattr("ussd_edge.store.time", SimpleNamespace(monotonic=lambda: 0.0))
     client, leader = streets.town.client, streets.town.leader
     settings = EdgeSettings("KES", CODE, OPEN, KEY, 10_000)
     app = UssdApp(lambda: client, EmbeddedStore, settings, CollectorRegistry(), clock_ms=lambda: leader.now_ns // 10**6)

@@ -43,6 +43,7 @@ async def collect(twin, monkeypatch):
     """Request and approve payments, some wrongly. Return the responses and the log entries."""
     rng, leader, node, check = twin.rng, twin.leader, twin.town.node, twin.pipeline.payee_check
     monkeypatch.setattr(sources, "random_bytes", random.Random(0).randbytes)
+    monkeypatch.setattr("node.service.operations.writer.LINGER_MAX_S", 0)  # Real time must not decide the batches.
     guard = Guard(node, leader.metrics, str)
     operations = BusinessApi(leader.view, twin.pipeline, leader.admission, ReadBarrier(node, str), guard).operations
     twin.pipeline.payee_check = check
