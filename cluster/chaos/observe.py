@@ -195,6 +195,17 @@ def read_payments(caller: Caller, layout: Layout, problems: list[str]) -> dict[s
     return seen
 
 
+def read_payments_and_reserved(
+    caller: Caller, layout: Layout, accounts: list[int], problems: list[str]
+) -> tuple[dict[str, list[PaymentEvent]], dict[int, int]]:
+    """Read both for one moment. Held payments still expire after the traffic has stopped."""
+    while True:
+        reserved = read_reserved(caller, accounts)
+        seen = read_payments(caller, layout, problems)
+        if reserved == read_reserved(caller, accounts):
+            return seen, reserved
+
+
 def _seen(event: feed_pb2.Event) -> PaymentEvent:
     details, payment, outcome = event.payment, event.payment.payment, event.payment.outcome
     return PaymentEvent(

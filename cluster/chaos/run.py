@@ -185,9 +185,9 @@ class _ChaosRun:
         trade.until_ended(caller, senders)
         wait_for(lambda: _is_settled(layout, caller), SETTLE_S)  # After a timeout, the checker reports the difference.
         transfers, moved = self._transfer_evidence(operations), customers.moved_money(caller, self._numbers)
-        seen = observe.read_payments(caller, layout, report.problems)
+        payers = [self._traders[one] for one in senders]
+        seen, reserved = observe.read_payments_and_reserved(caller, layout, payers, report.problems)
         holds = observe.read_holdings(caller, self._before)
-        reserved = observe.read_reserved(caller, [self._traders[one] for one in senders])
         if (soak := self._soak) and seen:
             soak.check(next(iter(seen.values())), report)
             seen = {node_id: [one for one in events if not soak.is_own(one)] for node_id, events in seen.items()}
