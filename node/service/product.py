@@ -12,10 +12,8 @@ from kibubu.raft.v1 import raft_pb2
 from prometheus_client.registry import Collector
 
 from node.consensus.contract import Consensus
-from node.ledger.statuses import PaymentStatus
 from node.payments import pin as pin_rules
 from node.payments.kinds import PIN_ALONE, KindTerms
-from node.service.accounts.status import is_locked
 from node.service.api_keys.keys import Keys
 from node.service.approvals.maker_checker import Policy
 from node.service.approvals.proposals import Proposals
@@ -27,6 +25,7 @@ from node.service.payments.extensions import MerchantNotes, OrderMaker, Original
 from node.service.payments.holdings import Holdings
 from node.service.payments.order import Order
 from node.service.payments.parties import PartyFinder
+from node.service.payments.pin_orders import current_verdict
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.rules import PaymentRule
 from node.service.payments.view import LedgerView
@@ -82,12 +81,9 @@ class ProductServicer(Servicer):
         self._proposals = Proposals(self._store, parts.admission, parts.view.time_ns)
 
     async def _check_pin(self, currency: str, account: int, pin: str, *purpose: bytes) -> Outcome:
-        """Make a `pin_attempt`. Guesses are not counted while the PIN is locked, so a retry then confirms none."""
+        """Make a `pin_attempt`, and return its `current_verdict`."""
         order = pin_attempt(self._view, self._view.tariffs.ledger_of(currency), account, pin, *purpose)
-        outcome = await self._parts.pipeline.decide(order, pin)
-        if not outcome.status and is_locked(self._store, account):
-            return Outcome(status=PaymentStatus.PIN_LOCKED, status_name=PaymentStatus.PIN_LOCKED.name.lower())
-        return outcome
+        return current_verdict(self._view, account, await self._parts.pipeline.decide(order, pin))
 
 
 class PaymentType(NamedTuple):

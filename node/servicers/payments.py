@@ -31,12 +31,12 @@ from node.service.payments.stops import PaymentStops
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import role_of
-from node.service.rpc.codec import check_count, id_from_bytes
+from node.service.rpc.codec import check_count, id_from_bytes, with_status
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError, ServiceError
 from node.service.rpc.guard import Guard, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 from node.service.settings.key_ring import KeyRing, KeySource
-from node.servicers.self_service import SelfServiceServicer, check_names_one_payment, with_status
+from node.servicers.self_service import SelfServiceServicer, check_names_one_payment
 
 _OF_COMMAND = {
     CommandStatus.LANGUAGE_MALFORMED: PaymentStatus.LANGUAGE_MALFORMED,

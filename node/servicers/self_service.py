@@ -6,8 +6,7 @@ They cover profiles, recent payees, disputes and repeat rules, and the calls of 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from kibubu.payments.v1 import payments_pb2 as pb
 from kibubu.raft.v1 import raft_pb2
@@ -24,7 +23,6 @@ from node.products.reversals import records
 from node.products.reversals.rules import PaymentReturns
 from node.service import sources
 from node.service.accounts.identity import read_id_number
-from node.service.accounts.status import is_locked
 from node.service.limits import (
     HABITS_IN_CALL_MAX,
     ID_CHARACTERS_MAX,
@@ -34,7 +32,7 @@ from node.service.limits import (
 )
 from node.service.payments import own_limits, protection
 from node.service.payments.order import OK, Order, Signing
-from node.service.payments.pin_orders import pin_of_retry
+from node.service.payments.pin_orders import current_verdict, pin_of_retry
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.quotes import identify_number
 from node.service.payments.recent_payees import CpuBudget, HistoryCache, RecentPayees, forget_biller_command
@@ -44,7 +42,7 @@ from node.service.payments.view import LedgerView, moment_ns
 from node.service.records.transaction import Transaction
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import person_of, role_of
-from node.service.rpc.codec import check_count, id_from_bytes
+from node.service.rpc.codec import check_count, id_from_bytes, with_status
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
 from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
@@ -53,7 +51,6 @@ from node.storage.books.ledger_store import StoredPayment
 
 _BUSY = pb.Habits(is_busy=True)
 _APPLIED = (CommandStatus.OK, CommandStatus.EXISTS)
-_Response = TypeVar("_Response")
 
 
 class SelfServiceServicer(Servicer):
@@ -257,14 +254,8 @@ class SelfServiceServicer(Servicer):
         store = self._view.store
         order = Order(request_id, PIN_ALONE, store.columns.item(account, Column.LEDGER), 0, account, account)
         outcome = await self._pipeline.decide(replace(pin_of_retry(self._view, order, pin), signing=signing), pin)
-        if not outcome.status and is_locked(store, account):  # A retry must not confirm a guess that was not counted.
-            return PaymentStatus.PIN_LOCKED, 0
+        outcome = current_verdict(self._view, account, outcome)
         return PaymentStatus(outcome.status), outcome.pin_tries_left
-
-
-def with_status(response: Callable[..., _Response], status: PaymentStatus, **fields: object) -> _Response:
-    """Return a response with a status, the status's name and these other fields."""
-    return response(status=status, status_name=status.name.lower(), **fields)
 
 
 def check_names_one_payment(request: pb.DisputeReversalRequest | pb.StopPaymentRequest) -> None:

@@ -8,13 +8,14 @@ from typing import Any
 from kibubu.consents.v1 import consents_pb2 as pb
 from kibubu.consents.v1 import consents_pb2_grpc
 from kibubu.consents.v1.consents_pb2 import PhoneConsentResponse
+from kibubu.payments.v1.payments_pb2 import Outcome
 
 from node.ledger.statuses import PaymentStatus
 from node.products.mandates.records import IN_FORCE, ConsentStore
-from node.service.accounts.status import is_locked
 from node.service.operations.operations import Operations
 from node.service.operations.stored import Draft
 from node.service.payments.order import OK
+from node.service.payments.pin_orders import current_verdict
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.view import LedgerView
 from node.service.product import pin_attempt
@@ -52,20 +53,20 @@ class ConsentsServicer(Servicer, consents_pb2_grpc.ConsentsServiceServicer):
         outcome = await self._pipeline.decide(order, request.pin)
         if outcome.status:
             return _response(PaymentStatus(outcome.status), tries_left=outcome.pin_tries_left)
-        return await self._operations.write(partial(self._approve, account, request.number))
+        return await self._operations.write(partial(self._approve, account, request.number, outcome))
 
-    def _approve(self, account: int, number: int, draft: Draft) -> PhoneConsentResponse:
-        # Guesses are not counted while locked, so a retry must not confirm one.
-        if is_locked(self._view.store, account):
+    def _approve(self, account: int, number: int, pin_check: Outcome, draft: Draft) -> PhoneConsentResponse:
+        """A retry with a PIN that has been replaced approves nothing, but still reports an earlier approval."""
+        if (refusal := current_verdict(self._view, account, pin_check).status) == PaymentStatus.PIN_LOCKED:
             return _response(PaymentStatus.PIN_LOCKED)
         book = ConsentStore(self._view, draft)
         stored = book.by_number(account, number)
-        if stored is not None and stored.request.number == number and book.waits(stored):
+        if stored is not None and stored.request.number == number and book.waits(stored) and not refusal:
             self._operations.wake(stored.request.operation_id)
             book.approve(stored)
         if stored is None or stored.number != number or stored.consent.state not in IN_FORCE:
             return _response(PaymentStatus.REQUEST_EXPIRED)
-        return _response(OK, code=book.code_of(stored))
+        return _response(OK, code="" if refusal else book.code_of(stored))
 
     @leader_only
     async def EndConsent(self, request: pb.EndConsentRequest, context: Any) -> PhoneConsentResponse:

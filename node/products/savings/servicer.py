@@ -67,9 +67,6 @@ class SavingsServicer(ProductServicer, savings_pb2_grpc.SavingsServiceServicer):
         outcome = await self._check_pin(request.currency, wallet, request.pin, purpose, request.request_id)
         if outcome.status:
             return _response(PaymentStatus(outcome.status), pin_tries_left=outcome.pin_tries_left)
-        # A retry gets the first verdict, which must not outlast the PIN itself.
-        if outcome.timestamp_ns < view.store.columns.item(wallet, Column.PIN_SET_NS):
-            return _response(PaymentStatus.REQUEST_EXPIRED)
         status = OK if request.action == pb.SAVINGS_ACTION_READ else await self._change(wallet, terms, request)
         return _response(status) if status else _response(OK, savings=savings_of(view, wallet))
 

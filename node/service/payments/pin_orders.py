@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from kibubu_client.currencies import clock_of_ledger
 from kibubu_client.phones import normalised
+from node.ledger.columns import Column
 from node.ledger.commands import content_of
 from node.ledger.statuses import PaymentStatus
 from node.payments import pin as pin_rules
@@ -19,8 +20,10 @@ from node.payments.kinds import CHECK_BALANCE, OF_OWN_ACCOUNT, PIN_ALONE
 from node.payments.pin_kernels import PIN_TRIES_MAX
 from node.payments.plan import content_hash, derived_id
 from node.service.accounts.customer_records import notice_command
+from node.service.accounts.status import is_locked
 from node.service.payments.order import OK, Order, Signing
 from node.service.payments.view import LedgerView
+from node.service.rpc.codec import with_status
 
 
 def check_balance(view: LedgerView, request_id: int, msisdn: str, currency: str) -> Order | PaymentStatus:
@@ -44,6 +47,20 @@ def pin_of_retry(view: LedgerView, order: Order, pin: str) -> Order:
         lambda key: derived_id(order.payment_id, f"again {pin_rules.verifier(key, signer, pin).hex()}")
     )
     return Order(number, PIN_ALONE, order.ledger, order.content_hash, signer, signer)
+
+
+def current_verdict(view: LedgerView, account: int, outcome: payments_pb2.Outcome) -> payments_pb2.Outcome:
+    """Return the outcome of a PIN check, or a refusal if the accepted PIN has since been locked or replaced.
+
+    A retry gets the stored outcome. That must not confirm an uncounted guess, or show today's data for an old PIN.
+    """
+    if outcome.status:
+        return outcome
+    if is_locked(view.store, account):
+        return with_status(payments_pb2.Outcome, PaymentStatus.PIN_LOCKED)
+    if outcome.timestamp_ns < view.store.columns.item(account, Column.PIN_SET_NS):
+        return with_status(payments_pb2.Outcome, PaymentStatus.REQUEST_EXPIRED)
+    return outcome
 
 
 def pin_change(request: payments_pb2.ChangePinRequest, account: int, key: bytes) -> raft_pb2.Command:

@@ -40,7 +40,7 @@ from node.service.payments.calls import Call, Listener, Reply, Result, Retry, re
 from node.service.payments.fast_path.batch import FastBatch
 from node.service.payments.fast_path.validation import FastValidator
 from node.service.payments.order import Incoming, Order
-from node.service.payments.pin_orders import pin_of_retry
+from node.service.payments.pin_orders import current_verdict, pin_of_retry
 from node.service.payments.processor import Origins, PaymentProcessor, RevokedError, origins_of
 from node.service.payments.rules import NO_PAYEE_CHECK, PayeeCheck, StagedPayment
 from node.service.payments.scheduling import Inbox, Pacer, PaymentQueue, QueuedPayment
@@ -217,6 +217,8 @@ class PaymentPipeline:
 
         A right PIN needs no log entry, unless the account is locked: another attempt may be about to lock the PIN.
         """
+        if isinstance(call, Retry):  # The check of a retry's PIN is itself being repeated.
+            original = current_verdict(self._view, order.signer_account, original)
         if not retry_needs_pin(order, original):
             call.put(index, original)
             return

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from kibubu.business.v1 import accounts_pb2, operations_pb2
@@ -119,3 +120,15 @@ def test_a_newer_format_is_not_guessed_at() -> None:
     newer = accounts_pb2.StoredConsent(format=CONSENT.codec.format_version + 1).SerializeToString()
     with pytest.raises(ValueError, match="newer release"):
         CONSENT.decode(newer)
+
+
+async def test_old_pin_reports_a_finished_approval_but_completes_no_interrupted_one(shop: Shop, monkeypatch) -> None:
+    asked_for = [await shop.run(asking(shop.customer)) for _ in range(2)]
+    await approve(shop, 101, request_id=raw(1))
+    with monkeypatch.context() as patch:
+        patch.setattr(shop.business.operations, "write", AsyncMock())  # Only the PIN's check reaches the log.
+        await approve(shop, 102, request_id=raw(1))
+    shop.node.set_pin(shop.customer.account, "7391")
+    retries = [await approve(shop, number, request_id=raw(1)) for number in (101, 102)]
+    assert [one.status_name for one in retries] == ["ok", "request_expired"]
+    assert [ending(await shop.later(one)) for one in asked_for] == ["completed", "pending"]
