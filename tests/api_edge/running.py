@@ -35,6 +35,7 @@ from node.servicers.ledger import LedgerServicer
 from node.servicers.payments import PaymentsServicer
 from tests.consensus.certs import Authority
 from tests.service.api_keys.made import put_key
+from tests.service.leader import servicer_parts
 from tests.service.one_node import PIN_KEY
 from tests.service.town import Party, Town
 
@@ -95,7 +96,7 @@ class Api:
         self.business.add_to(services)
         payments = PaymentsServicer(view, pipeline, barrier, guard, admission, PIN_KEY)
         payments_pb2_grpc.add_PaymentsServiceServicer_to_server(payments, services)
-        requests = PayRequestsServicer(node.store, view, pipeline, admission, barrier, guard)
+        requests = PayRequestsServicer(servicer_parts(view, pipeline, admission, barrier, guard))
         payments_pb2_grpc.add_PayRequestsServiceServicer_to_server(requests, services)
         transfers = TransferPipeline(node.store, admission, None, self.leader.metrics, ScoringPolicy())
         ledger = LedgerServicer(node.store, admission, barrier, guard, PIN_KEY, transfers)

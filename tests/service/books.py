@@ -23,7 +23,6 @@ from node.ledger.generation import Generation, entry_of
 from node.outputs.feed.events import FeedReader
 from node.outputs.feed.outbox_lease import OutboxServicer
 from node.outputs.feed.servicer import FeedServicer
-from node.products.bulk.records import Batches
 from node.products.bulk.servicer import BulkServicer
 from node.products.compliance.servicer import ComplianceServicer
 from node.products.holdings.servicer import HoldingsServicer
@@ -31,7 +30,6 @@ from node.products.pay_requests.servicer import PayRequestsServicer
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.stages.intake import order_of
 from node.service.payments.view import LedgerView
-from node.service.product import NodeParts
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import RoleChecks, load_server_credentials, server_options
 from node.service.rpc.edge_limits import EdgeLimiter
@@ -47,6 +45,7 @@ from node.storage.books.ledger_store import EntryResult
 from node.storage.tariff_files import load_tariffs
 from node.warm_up import warm_up
 from tests.consensus.certs import Authority
+from tests.service.leader import servicer_parts
 from tests.service.one_node import PIN, PIN_KEY, START_NS, OneNode
 
 
@@ -92,19 +91,16 @@ class Books:
         payments_pb2_grpc.add_PaymentsServiceServicer_to_server(
             PaymentsServicer(self.view, self.pipeline, barrier, guard, admission, PIN_KEY), checked
         )
-        requests = PayRequestsServicer(node.store, self.view, self.pipeline, admission, barrier, guard)
+        requests = PayRequestsServicer(servicer_parts(self.view, self.pipeline, admission, barrier, guard))
         payments_pb2_grpc.add_PayRequestsServiceServicer_to_server(requests, checked)
         ledger_pb2_grpc.add_LedgerServiceServicer_to_server(
             LedgerServicer(node.store, admission, barrier, guard, PIN_KEY, transfers), checked
         )
         bulk_pb2_grpc.add_BulkServiceServicer_to_server(
-            BulkServicer(
-                Batches(node.store, self.view), self.view, self.pipeline, admission, barrier, guard, lambda: self.now_ns
-            ),
+            BulkServicer(servicer_parts(self.view, self.pipeline, admission, barrier, guard)),
             checked,
         )
-        unused: Any = None
-        parts = NodeParts(self.view, self.pipeline, admission, barrier, guard, unused, unused, {})
+        parts = servicer_parts(self.view, self.pipeline, admission, barrier, guard)
         compliance_pb2_grpc.add_ComplianceServiceServicer_to_server(ComplianceServicer(parts), checked)
         holdings_pb2_grpc.add_HoldingsServiceServicer_to_server(HoldingsServicer(parts), checked)
         own = authority.issue("node", "n1")

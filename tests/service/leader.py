@@ -19,6 +19,7 @@ from node.service.payments.quotes import quote_of
 from node.service.payments.stages.intake import order_of
 from node.service.payments.stages.outcome import refusal
 from node.service.payments.view import LedgerView
+from node.service.product import NodeParts
 from node.service.rpc.admission import Admission
 from node.service.rpc.encrypting import CommandEncryption
 from node.service.rpc.metrics import NodeMetrics
@@ -94,3 +95,8 @@ def tariffs_with_stop(stop_s: int) -> DatedTariffs:
 def available_minor(node: OneNode, number: int) -> int:
     row = node.store.columns[number]
     return int(row[Column.CREDITS_POSTED] - row[Column.DEBITS_POSTED] - row[Column.DEBITS_PENDING])
+
+
+def servicer_parts(view, pipeline, admission, barrier, guard):
+    """Return the parts for a servicer that needs neither API keys nor operations."""
+    return NodeParts(view, pipeline, admission, barrier, guard, None, None, {})

@@ -98,16 +98,16 @@ class DirectClient:
         guard, barrier = Guard(node, leader.metrics, lambda: ""), ReadBarrier(node, lambda: "")
         keys = Keys(node.store, PIN_KEY, leader.view.time_ns)
         operations = Operations(leader.view, keys, leader.pipeline.claims, leader.admission, barrier, guard)
+        self.parts = NodeParts(leader.view, leader.pipeline, leader.admission, barrier, guard, keys, operations, {})
         self._servicers: tuple[Any, ...] = (
-            ConsentsServicer(leader.view, leader.pipeline, operations, barrier, guard),
+            ConsentsServicer(self.parts),
             PaymentsServicer(leader.view, leader.pipeline, barrier, guard, leader.admission, PIN_KEY),
-            PayRequestsServicer(node.store, leader.view, leader.pipeline, leader.admission, barrier, guard),
-            CustomersServicer(leader.view, leader.pipeline, barrier, guard, leader.admission),
+            PayRequestsServicer(self.parts),
+            CustomersServicer(self.parts),
         )
         self.screens = ScreenReadsServicer(leader.view, node, guard, EdgeLimiter())
         self.screen_reads = DirectReads(lambda method, request: self._call(method, request))
         self.calls: list[str] = []
-        self.parts = NodeParts(leader.view, leader.pipeline, leader.admission, barrier, guard, keys, operations, {})
         self._servicers += (OverdraftServicer(self.parts),)
         self.partner: Any = None
         self._servicers += (StandingOrdersServicer(self.parts), FraudReportsServicer(self.parts))

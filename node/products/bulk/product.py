@@ -6,23 +6,15 @@ from kibubu.bulk.v1 import bulk_pb2_grpc
 
 from node.products.bulk.api import DecideBatchKind, SubmitBatchKind
 from node.products.bulk.jobs import TERMS
-from node.products.bulk.records import Batches
 from node.products.bulk.servicer import BULK, BulkServicer
 from node.service.payments.holdings import Holdings
-from node.service.product import NodeParts, PaymentType, Product, Service
+from node.service.product import PaymentType, Product, Service
 from node.service.rpc.roles import ALL_METHODS, APPROVERS
-
-
-def _servicer(parts: NodeParts) -> BulkServicer:
-    view = parts.view
-    batches = Batches(view.store, view)
-    return BulkServicer(batches, view, parts.pipeline, parts.admission, parts.barrier, parts.guard, view.time_ns)
-
 
 PRODUCT = Product(
     holdings=Holdings(none_because="a batch belongs to a business, and reserves nothing"),
     payment_types=[PaymentType(TERMS, ("Bulk payment sent", "Business payment received"))],
-    services=[Service(bulk_pb2_grpc.add_BulkServiceServicer_to_server, _servicer)],
+    services=[Service(bulk_pb2_grpc.add_BulkServiceServicer_to_server, BulkServicer)],
     approval_policies=[BULK],
     permissions={
         "kibubu.bulk.v1.BulkService": {

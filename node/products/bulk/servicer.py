@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from itertools import islice
 from typing import Any
 
@@ -18,19 +18,16 @@ from node.products.bulk import records, rules
 from node.products.bulk.jobs import Engine
 from node.products.bulk.orders import BatchRows
 from node.products.bulk.records import Batches, BatchHeader
-from node.service import limits, sources
+from node.service import limits
 from node.service.approvals.maker_checker import ApprovalRequest, Decision, MakerChecker, Objection, Policy, State
 from node.service.approvals.maker_checker_rules import BULK as BULK_ALLOWANCE
 from node.service.approvals.maker_checker_rules import Use
 from node.service.approvals.summaries import money_text
-from node.service.payments.pipeline import PaymentPipeline
-from node.service.payments.view import LedgerView
-from node.service.rpc.admission import Admission
+from node.service.product import NodeParts, ProductServicer
 from node.service.rpc.auth import person_of
 from node.service.rpc.codec import page_size
 from node.service.rpc.errors import InvalidRequestError
-from node.service.rpc.guard import Guard, Servicer, leader_only
-from node.service.rpc.raft_waits import ReadBarrier
+from node.service.rpc.guard import leader_only
 from node.service.rpc.roles import APPROVERS
 from node.storage.books.ledger_store import LedgerStore
 
@@ -68,19 +65,13 @@ def _request_of(stored: BatchHeader) -> ApprovalRequest:
     )  # fmt: skip
 
 
-class BulkServicer(Servicer, bulk_pb2_grpc.BulkServiceServicer):
-    def __init__(
-        self, bulk: Batches, view: LedgerView, pipeline: PaymentPipeline, admission: Admission, barrier: ReadBarrier,
-        guard: Guard, time_ns: Callable[[], int] = sources.time_ns,
-    ) -> None:  # fmt: skip
-        self._bulk = bulk
-        self._admission = admission
-        self._barrier = barrier
-        self._guard = guard
-        engine = Engine(view.store, pipeline, admission)
+class BulkServicer(ProductServicer, bulk_pb2_grpc.BulkServiceServicer):
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
+        self._bulk, engine = Batches(self._store, self._view), Engine(self._store, parts.pipeline, parts.admission)
         self._turns = engine.turns
-        self._rows = BatchRows(bulk, engine, admission, time_ns)
-        self._rules = MakerChecker(view.store, admission, time_ns)
+        self._rows = BatchRows(self._bulk, engine, parts.admission, self._view.time_ns)
+        self._rules = MakerChecker(self._store, parts.admission, self._view.time_ns)
         self._deciding = asyncio.Lock()  # if two identical batches are approved at once, the second must see the first
 
     @leader_only
@@ -109,7 +100,7 @@ class BulkServicer(Servicer, bulk_pb2_grpc.BulkServiceServicer):
         parts_before, rows_before = int(token[1]), int(token[2])
         is_stored = not request.validate_only and self._bulk.find(page.batch_id) is not None
         found = await rules.problems_of_page(self._bulk, self._turns, page, rows_before, is_stored=is_stored)
-        parts = [] if found or request.validate_only else await self._parts(page)
+        parts = [] if found or request.validate_only else await self._encoded_parts(page)
         commands = records.part_commands(page.batch_id, parts, parts_before, maker)
         if parts and request.is_last:
             header, found = await self._header(page, parts_before, parts, maker)
@@ -124,7 +115,7 @@ class BulkServicer(Servicer, bulk_pb2_grpc.BulkServiceServicer):
             answer.batch.CopyFrom(stored.batch)
         return answer
 
-    async def _parts(self, page: pb.SubmitBatchRequest) -> list[bytes]:
+    async def _encoded_parts(self, page: pb.SubmitBatchRequest) -> list[bytes]:
         slices = self._turns.slices(page.rows, limits.BULK_CHECKED_ROWS_MAX)
         return records.parts_of([line async for rows in slices for line in records.lines_of(rows, page.currency)])
 

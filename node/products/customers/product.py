@@ -20,10 +20,6 @@ from node.service.rpc.roles import ALL_METHODS, CARE
 from node.service.settings.documents import DocumentChanges
 
 
-def _servicer(parts: NodeParts) -> CustomersServicer:
-    return CustomersServicer(parts.view, parts.pipeline, parts.barrier, parts.guard, parts.admission)
-
-
 def _api_orders(parts: NodeParts) -> dict[str, OrderKind]:
     states, decisions = CustomerStates(parts.view), DecisionLog(parts.view, parts.admission, parts.guard)
     return {
@@ -42,7 +38,7 @@ PRODUCT = Product(
     holdings=Holdings(wallets=other_open_wallets),
     settings=[Setting(customer_settings.KIND, customer_settings.check_document, _describe_settings)],
     services=[
-        Service(customers_pb2_grpc.add_CustomersServiceServicer_to_server, _servicer),
+        Service(customers_pb2_grpc.add_CustomersServiceServicer_to_server, CustomersServicer),
         Service(personal_data_pb2_grpc.add_PersonalDataServiceServicer_to_server, PersonalDataServicer),
     ],
     approval_policies=[HOLD_RELEASE, ERASURE],

@@ -16,12 +16,8 @@ from node.products.mandates.servicer import ConsentsServicer
 from node.service.operations.parties import Delegation
 from node.service.payments.holdings import Holdings, scheduled
 from node.service.payments.view import LedgerView
-from node.service.product import NodeParts, Notification, Product, Service
+from node.service.product import Notification, Product, Service
 from node.service.rpc.roles import ALL_METHODS
-
-
-def _servicer(parts: NodeParts) -> ConsentsServicer:
-    return ConsentsServicer(parts.view, parts.pipeline, parts.operations, parts.barrier, parts.guard)
 
 
 def _event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event | None:
@@ -48,7 +44,7 @@ def _scheduled(view: LedgerView, account: int) -> Iterator[Holding]:
 PRODUCT = Product(
     holdings=Holdings(items=_scheduled, export=_export),
     notifications=[Notification(CONSENT.name, _event, rank=2)],
-    services=[Service(consents_pb2_grpc.add_ConsentsServiceServicer_to_server, _servicer)],
+    services=[Service(consents_pb2_grpc.add_ConsentsServiceServicer_to_server, ConsentsServicer)],
     permissions={"kibubu.consents.v1.ConsentsService": {ALL_METHODS: {"operator", "edge"}}},
     api_orders=lambda parts: {
         "ask_consent": AskConsentKind(parts.view, parts.operations.wake),

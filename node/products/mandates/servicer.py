@@ -12,25 +12,15 @@ from kibubu.payments.v1.payments_pb2 import Outcome
 
 from node.ledger.statuses import PaymentStatus
 from node.products.mandates.records import IN_FORCE, ConsentStore
-from node.service.operations.operations import Operations
 from node.service.operations.stored import Draft
 from node.service.payments.order import OK
 from node.service.payments.pin_orders import current_verdict
-from node.service.payments.pipeline import PaymentPipeline
-from node.service.payments.view import LedgerView
-from node.service.product import pin_attempt
+from node.service.product import ProductServicer, pin_attempt
 from node.service.rpc.codec import id_from_bytes
-from node.service.rpc.guard import Guard, Servicer, leader_only
-from node.service.rpc.raft_waits import ReadBarrier
+from node.service.rpc.guard import leader_only
 
 
-class ConsentsServicer(Servicer, consents_pb2_grpc.ConsentsServiceServicer):
-    def __init__(
-        self, view: LedgerView, pipeline: PaymentPipeline, operations: Operations, barrier: ReadBarrier, guard: Guard
-    ) -> None:
-        self._view, self._pipeline, self._operations = view, pipeline, operations
-        self._barrier, self._guard = barrier, guard
-
+class ConsentsServicer(ProductServicer, consents_pb2_grpc.ConsentsServiceServicer):
     async def ListPhoneConsents(
         self, request: pb.ListPhoneConsentsRequest, context: Any
     ) -> pb.ListPhoneConsentsResponse:
@@ -50,10 +40,10 @@ class ConsentsServicer(Servicer, consents_pb2_grpc.ConsentsServiceServicer):
             return _response(PaymentStatus.REQUEST_NOT_FOUND)
         ledger, purpose = self._view.tariffs.ledger_of(request.currency), b"consent %d" % request.number
         order = pin_attempt(self._view, ledger, account, request.pin, purpose, request.request_id)
-        outcome = await self._pipeline.decide(order, request.pin)
+        outcome = await self._parts.pipeline.decide(order, request.pin)
         if outcome.status:
             return _response(PaymentStatus(outcome.status), tries_left=outcome.pin_tries_left)
-        return await self._operations.write(partial(self._approve, account, request.number, outcome))
+        return await self._parts.operations.write(partial(self._approve, account, request.number, outcome))
 
     def _approve(self, account: int, number: int, pin_check: Outcome, draft: Draft) -> PhoneConsentResponse:
         """A retry with a PIN that has been replaced approves nothing, but still reports an earlier approval."""
@@ -62,7 +52,7 @@ class ConsentsServicer(Servicer, consents_pb2_grpc.ConsentsServiceServicer):
         book = ConsentStore(self._view, draft)
         stored = book.by_number(account, number)
         if stored is not None and stored.request.number == number and book.waits(stored) and not refusal:
-            self._operations.wake(stored.request.operation_id)
+            self._parts.operations.wake(stored.request.operation_id)
             book.approve(stored)
         if stored is None or stored.number != number or stored.consent.state not in IN_FORCE:
             return _response(PaymentStatus.REQUEST_EXPIRED)
@@ -70,7 +60,7 @@ class ConsentsServicer(Servicer, consents_pb2_grpc.ConsentsServiceServicer):
 
     @leader_only
     async def EndConsent(self, request: pb.EndConsentRequest, context: Any) -> PhoneConsentResponse:
-        return await self._operations.write(partial(self._end, request))
+        return await self._parts.operations.write(partial(self._end, request))
 
     def _end(self, request: pb.EndConsentRequest, draft: Draft) -> PhoneConsentResponse:
         """Decline pending terms, or cancel the consent, depending on the number that the customer chose.
@@ -83,7 +73,7 @@ class ConsentsServicer(Servicer, consents_pb2_grpc.ConsentsServiceServicer):
         if stored is None:
             return _response(PaymentStatus.REQUEST_NOT_FOUND)
         if stored.HasField("request"):
-            self._operations.wake(stored.request.operation_id)
+            self._parts.operations.wake(stored.request.operation_id)
         if request.number > stored.number and book.waits(stored):
             stored.declined_operation_id = stored.request.operation_id
             book.drop_request(stored, pb.CONSENT_STATE_DECLINED)

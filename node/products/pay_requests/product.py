@@ -18,13 +18,8 @@ from node.service.operations.stored import OPERATION
 from node.service.payments.extensions import StoredOrders
 from node.service.payments.holdings import Holdings, scheduled
 from node.service.payments.view import LedgerView
-from node.service.product import NodeParts, Notification, PaymentType, Product, Service
+from node.service.product import Notification, PaymentType, Product, Service
 from node.service.rpc.roles import ALL_METHODS
-
-
-def _servicer(parts: NodeParts) -> PayRequestsServicer:
-    view = parts.view
-    return PayRequestsServicer(view.store, view, parts.pipeline, parts.admission, parts.barrier, parts.guard)
 
 
 def _event(view: LedgerView, request: payments_pb2.PayRequest) -> feed_pb2.Event:
@@ -65,6 +60,6 @@ PRODUCT = Product(
         Notification(REQUEST.name, lambda view, put: _event(view, REQUEST.decode(put.body)), rank=0),
         Notification(OPERATION.name, _event_of_operation, rank=2, is_optional=True),
     ],
-    services=[Service(payments_pb2_grpc.add_PayRequestsServiceServicer_to_server, _servicer)],
+    services=[Service(payments_pb2_grpc.add_PayRequestsServiceServicer_to_server, PayRequestsServicer)],
     permissions={"kibubu.payments.v1.PayRequestsService": {ALL_METHODS: {"operator", "edge"}}},
 )

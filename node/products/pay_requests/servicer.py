@@ -17,32 +17,20 @@ from node.products.reversals.public import RESERVED_S
 from node.service.operations.operation_limits import REQUESTS_OF_BUSINESS_MAX
 from node.service.payments.history import id_of, original_of
 from node.service.payments.holdings import fund_accounts
-from node.service.payments.pipeline import PaymentPipeline
-from node.service.payments.view import LedgerView
-from node.service.rpc.admission import Admission
+from node.service.product import NodeParts, ProductServicer
 from node.service.rpc.auth import role_of
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
-from node.service.rpc.guard import Guard, Servicer, leader_only
-from node.service.rpc.raft_waits import ReadBarrier
-from node.storage.books.ledger_store import LedgerStore
+from node.service.rpc.guard import leader_only
 
 _APPLIED = (CommandStatus.OK, CommandStatus.EXISTS)
 REVERSALS_SHOWN_MAX = 10
 
 
-class PayRequestsServicer(Servicer, payments_pb2_grpc.PayRequestsServiceServicer):
-    def __init__(
-        self, store: LedgerStore, view: LedgerView, pipeline: PaymentPipeline, admission: Admission,
-        barrier: ReadBarrier, guard: Guard,
-    ) -> None:  # fmt: skip
-        self._pipeline = pipeline
-        self._store = store
-        self._view = view
-        self._requests = PayRequests(view)
-        self._admission = admission
-        self._barrier = barrier
-        self._guard = guard
+class PayRequestsServicer(ProductServicer, payments_pb2_grpc.PayRequestsServiceServicer):
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
+        self._requests = PayRequests(self._view)
 
     @leader_only
     async def RequestPayment(self, request: pb.RequestPaymentRequest, context: Any) -> pb.RequestPaymentResponse:
@@ -65,7 +53,7 @@ class PayRequestsServicer(Servicer, payments_pb2_grpc.PayRequestsServiceServicer
         order = pin_of_merchant(self._view, new)
         if isinstance(order, PaymentStatus):
             return _response(order)
-        outcome = await self._pipeline.decide(order, pin)
+        outcome = await self._parts.pipeline.decide(order, pin)
         if outcome.status == PaymentStatus.OK:
             return None
         response = _response(PaymentStatus(outcome.status))
@@ -84,11 +72,11 @@ class PayRequestsServicer(Servicer, payments_pb2_grpc.PayRequestsServiceServicer
                 return _response(PaymentStatus.OK, before, state=state, duplicate=True)
         if obstacle := self._obstacle(new, account):
             raise self._guard.queue_full("pay_requests", obstacle)
-        self._pipeline.claims.add(list_claim(account))
+        self._parts.pipeline.claims.add(list_claim(account))
         try:
             stored, listed = (await self._admission.submit(commands=self._requests.commands(new, account))).commands
         finally:
-            self._pipeline.claims.discard(list_claim(account))
+            self._parts.pipeline.claims.discard(list_claim(account))
         if stored.status not in _APPLIED or listed.status not in _APPLIED:
             # Another leader's request intervened. A retry finds whatever was stored of this one, and lists it.
             raise NotAppliedError(
@@ -98,7 +86,7 @@ class PayRequestsServicer(Servicer, payments_pb2_grpc.PayRequestsServiceServicer
 
     def _obstacle(self, new: pb.PayRequest, account: int) -> str:
         """Return why the customer's list cannot take the request now, or ""."""
-        if list_claim(account) in self._pipeline.claims:
+        if list_claim(account) in self._parts.pipeline.claims:
             return "another request to this customer is being stored; nothing was applied, so try again"
         merchants = [self._requests.merchant_account(one) for one in self._requests.open_of(account)]
         if merchants.count(self._requests.merchant_account(new)) >= REQUESTS_OF_BUSINESS_MAX:
@@ -122,7 +110,7 @@ class PayRequestsServicer(Servicer, payments_pb2_grpc.PayRequestsServiceServicer
         # A repeated decline revokes nothing, because it could otherwise restart a micro-batch without end.
         payers = {account} if state == pb.PAY_REQUEST_STATE_OPEN else set()
         (outcome,) = (await self._admission.submit(commands=[self._requests.decline(found)], revokes=payers)).commands
-        self._pipeline.claims.on_decided(int.from_bytes(found.pay_request_id, "big"))
+        self._parts.pipeline.claims.on_decided(int.from_bytes(found.pay_request_id, "big"))
         state = self._requests.state(found)  # An approval may precede the decline in the log.
         status = PaymentStatus.OK if state == pb.PAY_REQUEST_STATE_DECLINED else records.PROBLEMS[state]
         return _response(status, found, state=state, position=outcome.position)
@@ -132,7 +120,7 @@ class PayRequestsServicer(Servicer, payments_pb2_grpc.PayRequestsServiceServicer
         state = self._requests.state(request)
         if state not in (pb.PAY_REQUEST_STATE_DECLINED, pb.PAY_REQUEST_STATE_EXPIRED):
             return state
-        if await self._pipeline.wait_for_validated(self._requests.account_of(request)):
+        if await self._parts.pipeline.wait_for_validated(self._requests.account_of(request)):
             await self._barrier()  # If this node has lost the lead, its successor may commit the approval.
             return self._requests.state(request)
         return state

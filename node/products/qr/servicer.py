@@ -19,19 +19,15 @@ from node.service import sources
 from node.service.accounts.status import SHUT
 from node.service.operations import parties
 from node.service.operations.refusals import RefusedError
-from node.service.product import NodeParts
+from node.service.product import ProductServicer
 from node.service.rpc.auth import role_of
-from node.service.rpc.guard import Servicer
 from node.service.rpc.roles import OPERATIONS
 
 AMOUNT_UNITS_MAX = 999_999_999  # with its decimals, the amount fits the 13 characters of tag 54
 WITHOUT_KEY = frozenset({"operator", OPERATIONS})
 
 
-class QrServicer(Servicer, qr_pb2_grpc.QrServiceServicer):
-    def __init__(self, parts: NodeParts) -> None:
-        self._view, self._keys, self._guard, self._barrier = parts.view, parts.keys, parts.guard, parts.barrier
-
+class QrServicer(ProductServicer, qr_pb2_grpc.QrServiceServicer):
     async def GetQrCode(self, request: pb.GetQrCodeRequest, context: Any) -> pb.GetQrCodeResponse:
         await self._barrier()
         is_staff = role_of(context.auth_context()) in WITHOUT_KEY and not request.HasField("credential")
@@ -41,7 +37,7 @@ class QrServicer(Servicer, qr_pb2_grpc.QrServiceServicer):
             return pb.GetQrCodeResponse(refusal=error.refusal)
 
     def _own_account(self, request: pb.GetQrCodeRequest) -> common.Party:
-        key = parties.key_of(self._keys, request.credential)
+        key = parties.key_of(self._parts.keys, request.credential)
         parties.require(key, RIGHT_COLLECT, *(() if request.amount_minor else (RIGHT_READ,)))
         return parties.require_own_account(self._view, key, request.account, request.currency, "account")
 

@@ -27,7 +27,7 @@ from node.products.pay_requests.records import PayRequests
 from node.service.payments.stages.outcome import refusal
 from node.service.rpc.guard import Guard
 from node.service.rpc.raft_waits import ReadBarrier
-from tests.service.leader import Leader
+from tests.service.leader import Leader, servicer_parts
 from tests.service.one_node import PIN, raw
 from tests.service.town import CURRENCY, KES, MINOR, UGX, Party, Town
 
@@ -225,8 +225,7 @@ class Salary(Way):
     async def pay(self, case: Case, number: int, pin: str = PIN) -> Outcome:
         leader, node = case.leader, case.town.node
         guard, barrier = Guard(node, leader.metrics, lambda: ""), ReadBarrier(node, lambda: "")
-        bulk = Batches(node.store, leader.view)
-        servicer = BulkServicer(bulk, leader.view, leader.pipeline, leader.admission, barrier, guard)
+        servicer = BulkServicer(servicer_parts(leader.view, leader.pipeline, leader.admission, barrier, guard))
         request = bulk_pb2.PayRowsRequest(batch_id=case.batch_id, first_row=1, count=1)
         answer = await servicer.PayRows(request, None)
         if answer.status == bulk_pb2.BULK_STATUS_INSUFFICIENT_FUNDS:

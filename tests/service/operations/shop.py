@@ -116,7 +116,7 @@ class Shop:
         parts = leader.view, leader.pipeline, leader.admission, ReadBarrier(engine, str)
         guard = Guard(engine, leader.metrics, str)
         self.business = BusinessApi(*parts, guard)
-        self.requests = PayRequestsServicer(self.store, *parts, guard)
+        self.requests = PayRequestsServicer(self.business.parts)
 
     def led_by(self, engine: Any, fraud: Any) -> Shop:
         """The same ledger as another node serves it."""

@@ -13,7 +13,6 @@ from kibubu.staff.v1 import staff_pb2
 
 from node.installed import APPROVAL_POLICIES
 from node.outputs.feed.events import FeedReader
-from node.products.bulk.records import Batches
 from node.products.bulk.servicer import BulkServicer
 from node.service.api_keys.keys import Keys
 from node.service.rpc.guard import Guard
@@ -24,6 +23,7 @@ from node.servicers.api_keys import KeysServicer
 from node.servicers.config import ConfigServicer
 from node.servicers.ledger import LedgerServicer
 from node.servicers.staff import StaffServicer
+from tests.service.leader import servicer_parts
 from tests.service.one_node import PIN_KEY
 from tests.service.street import Context, Street
 
@@ -48,7 +48,7 @@ class Desk(Street):
             config_pb2: ConfigServicer(
                 store, *parts, TariffsInForce(store, self.town.tariffs), time_ns, policies=APPROVAL_POLICIES
             ),
-            bulk_pb2: BulkServicer(Batches(store, view), view, leader.pipeline, *parts, time_ns),
+            bulk_pb2: BulkServicer(servicer_parts(view, leader.pipeline, *parts)),
             keys_pb2: KeysServicer(self.keys, store, *parts, time_ns),
         }
 

@@ -46,14 +46,11 @@ from node.service.approvals.maker_checker_rules import MakerCheckerRules
 from node.service.approvals.proposals import Proposals
 from node.service.limits import AGE_YEARS_MAX, ID_CHARACTERS_MAX, ID_CHARACTERS_MIN, PERMIT_S
 from node.service.payments.order import OK, Order
-from node.service.payments.pipeline import PaymentPipeline
-from node.service.payments.view import LedgerView
-from node.service.rpc.admission import Admission
+from node.service.product import NodeParts, ProductServicer
 from node.service.rpc.auth import person_of
 from node.service.rpc.codec import CustomerStatus, customer_status_name
 from node.service.rpc.errors import InvalidRequestError
-from node.service.rpc.guard import Guard, Servicer, leader_only
-from node.service.rpc.raft_waits import ReadBarrier
+from node.service.rpc.guard import leader_only
 from node.service.settings.key_ring import keyed_hash
 
 _FINISH = {
@@ -155,15 +152,13 @@ def registration_message(customer: Customer) -> pb.Registration:
     return pb.Registration(**fields)
 
 
-class CustomersServicer(Servicer, customers_pb2_grpc.CustomersServiceServicer):
-    def __init__(
-        self, view: LedgerView, pipeline: PaymentPipeline, barrier: ReadBarrier, guard: Guard, admission: Admission
-    ) -> None:
-        self._view, self._pipeline, self._barrier, self._guard = view, pipeline, barrier, guard
-        self._states = CustomerStates(view)
-        self._business_names = BusinessNames(view.store, view.time_ns)
-        self._log = DecisionLog(view, admission, guard)
-        self._office = BackOffice(self._states, Proposals(view.store, admission, view.time_ns))
+class CustomersServicer(ProductServicer, customers_pb2_grpc.CustomersServiceServicer):
+    def __init__(self, parts: NodeParts) -> None:
+        super().__init__(parts)
+        self._states = CustomerStates(self._view)
+        self._business_names = BusinessNames(self._store, self._view.time_ns)
+        self._log = DecisionLog(self._view, self._admission, self._guard)
+        self._office = BackOffice(self._states, self._proposals)
 
     async def GetStanding(self, request: pb.GetStandingRequest, context: Any) -> pb.Standing:
         await self._barrier()
@@ -208,7 +203,7 @@ class CustomersServicer(Servicer, customers_pb2_grpc.CustomersServiceServicer):
             return Answer(PaymentStatus.PAYER_NOT_FOUND)
         try_id = ring.try_id(partial(_try_id, fingerprint, account, pin))
         order = Order(try_id, terms, CURRENCIES[phone.currency].number, 0, account, account)
-        outcome = await self._pipeline.decide(order, pin)
+        outcome = await self._parts.pipeline.decide(order, pin)
         if outcome.status:
             return Answer(outcome.status, outcome.pin_tries_left if outcome.status == PaymentStatus.PIN_WRONG else 0)
         # Guesses are not counted while locked, so a retry must not confirm one.

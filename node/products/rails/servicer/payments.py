@@ -23,21 +23,20 @@ from node.products.rails.records import destinations
 from node.products.rails.rules import booking
 from node.products.rails.rules.schedule import fill_claim
 from node.products.rails.terms import Institution, Wallet, routes_of
-from node.service.product import NodeParts
+from node.service.product import NodeParts, ProductServicer
 from node.service.rpc.auth import role_of
 from node.service.rpc.codec import check_count
 from node.service.rpc.errors import InvalidRequestError
-from node.service.rpc.guard import Servicer, leader_only
+from node.service.rpc.guard import leader_only
 from node.service.rpc.roles import BUSINESS
 
 PARTNERS_IN_CLAIM_MAX = 64
 REPORT_WAIT_S = 1.5  # half of the time that a connector gives one call
 
 
-class ConnectorServicer(Servicer, rails_pb2_grpc.ConnectorServiceServicer):
+class ConnectorServicer(ProductServicer, rails_pb2_grpc.ConnectorServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
-        self._view, self._guard, self._barrier = parts.view, parts.guard, parts.barrier
-        self._admission = parts.admission
+        super().__init__(parts)
         self._engine, self._lookups = parts.shared(OutgoingEngine), parts.shared(OutgoingQuotes).lookups
         self._incoming = parts.shared(IncomingPayments)
 
@@ -118,9 +117,9 @@ class ConnectorServicer(Servicer, rails_pb2_grpc.ConnectorServiceServicer):
         return pb.GetReceivedPaymentResponse(result=await self._incoming.result_of(request))
 
 
-class DestinationsServicer(Servicer, rails_pb2_grpc.DestinationsServiceServicer):
+class DestinationsServicer(ProductServicer, rails_pb2_grpc.DestinationsServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
-        self._view, self._guard, self._barrier = parts.view, parts.guard, parts.barrier
+        super().__init__(parts)
         self._quotes, self._keys = parts.shared(OutgoingQuotes), parts.keys
 
     async def ListInstitutions(self, request: pb.ListInstitutionsRequest, context: Any) -> pb.ListInstitutionsResponse:

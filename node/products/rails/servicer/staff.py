@@ -28,15 +28,14 @@ from node.products.rails.records.outgoing import DETAIL_LENGTH_MAX, PROGRESS, PR
 from node.products.rails.rules import books, incoming_review, review, settling
 from node.products.rails.rules.books import DAY, DIFFERENCE, DayAmounts, ReconciledDay
 from node.service.approvals.maker_checker import State
-from node.service.approvals.proposals import Proposals
 from node.service.payments.stored import StoredPayments
-from node.service.product import NodeParts
+from node.service.product import NodeParts, ProductServicer
 from node.service.records.record_type import long_read
 from node.service.records.transaction import Transaction
 from node.service.rpc.auth import person_of
 from node.service.rpc.codec import check_count, id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
-from node.service.rpc.guard import Servicer, leader_only
+from node.service.rpc.guard import leader_only
 from node.storage.books.ledger_store import LedgerStore, UnknownReferenceError
 
 _TIME_NS_MAX = (1 << 64) - 1
@@ -66,11 +65,10 @@ def _day_ns(text: str, currency: str, field: str = "day") -> tuple[int, int]:
     return clock_of(currency).start_ns(day), clock_of(currency).end_ns(day)
 
 
-class RailsServicer(Servicer, rails_pb2_grpc.RailsServiceServicer):
+class RailsServicer(ProductServicer, rails_pb2_grpc.RailsServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
-        self._engine, self._guard, self._barrier = parts.shared(OutgoingEngine), parts.guard, parts.barrier
-        self._view, self._store = parts.view, parts.view.store
-        self._proposals = Proposals(self._store, parts.admission, parts.view.time_ns)
+        super().__init__(parts)
+        self._engine = parts.shared(OutgoingEngine)
 
     @leader_only
     async def ListOutgoingPayments(
@@ -212,12 +210,7 @@ class RailsServicer(Servicer, rails_pb2_grpc.RailsServiceServicer):
         return payment
 
 
-class ReconciliationServicer(Servicer, reconciliation_pb2_grpc.ReconciliationServiceServicer):
-    def __init__(self, parts: NodeParts) -> None:
-        self._guard, self._barrier, self._admission = parts.guard, parts.barrier, parts.admission
-        self._view, self._store = parts.view, parts.view.store
-        self._proposals = Proposals(self._store, parts.admission, parts.view.time_ns)
-
+class ReconciliationServicer(ProductServicer, reconciliation_pb2_grpc.ReconciliationServiceServicer):
     async def ListPartnerEntries(
         self, request: reconciliation_pb2.ListPartnerEntriesRequest, context: Any
     ) -> reconciliation_pb2.ListPartnerEntriesResponse:

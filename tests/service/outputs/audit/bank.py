@@ -28,6 +28,7 @@ from node.service.rpc import auth, roles
 from node.service.rpc.guard import Guard
 from node.service.rpc.raft_waits import ReadBarrier
 from node.service.rpc.report_threads import ReportThreads
+from tests.service.leader import servicer_parts
 from tests.service.staff.desk import Desk
 from tests.service.street import Context
 
@@ -75,9 +76,9 @@ class Bank(Desk):
         bulk_pb2_grpc.add_BulkServiceServicer_to_server(self._servicers[bulk_pb2], server)
         review_pb2_grpc.add_ReviewServiceServicer_to_server(self.review, server)
         payments_pb2_grpc.add_PaymentsServiceServicer_to_server(self.payments, server)
-        requests = PayRequestsServicer(self.store, view, pipeline, admission, barrier, guard)
+        requests = PayRequestsServicer(servicer_parts(view, pipeline, admission, barrier, guard))
         payments_pb2_grpc.add_PayRequestsServiceServicer_to_server(requests, server)
-        customers = CustomersServicer(view, pipeline, barrier, guard, admission)
+        customers = CustomersServicer(servicer_parts(view, pipeline, admission, barrier, guard))
         customers_pb2_grpc.add_CustomersServiceServicer_to_server(customers, server)
         audit = AuditServicer(self.store, barrier, guard, self.reports)
         audit_pb2_grpc.add_AuditServiceServicer_to_server(audit, server)

@@ -18,6 +18,7 @@ from node.service.rpc.guard import Guard
 from node.service.rpc.raft_waits import ReadBarrier
 from node.servicers.ledger import LedgerServicer
 from node.servicers.payments import PaymentsServicer
+from tests.service.leader import servicer_parts
 from tests.service.one_node import PIN, PIN_KEY, raw
 from tests.service.town import Town
 
@@ -59,7 +60,7 @@ class Counter:
         log: Any = self.node
         guard, barrier = Guard(log, leader.metrics, lambda: ""), ReadBarrier(log, lambda: "")
         no_transfers: Any = None
-        self.service = CustomersServicer(leader.view, leader.pipeline, barrier, guard, leader.admission)
+        self.service = CustomersServicer(servicer_parts(leader.view, leader.pipeline, leader.admission, barrier, guard))
         self.payments = PaymentsServicer(leader.view, leader.pipeline, barrier, guard, leader.admission, PIN_KEY)
         self._ledger = LedgerServicer(self.store, leader.admission, barrier, guard, PIN_KEY, no_transfers)
 

@@ -21,6 +21,7 @@ from node.service import limits
 from node.service.rpc.guard import Guard
 from node.service.rpc.raft_waits import ReadBarrier
 from node.servicers.ledger import LedgerServicer
+from tests.service.leader import servicer_parts
 from tests.service.one_node import PIN_KEY, raw
 from tests.service.operations.instruments import notices, order, read
 from tests.service.operations.shop import Context, Shop, ending, named, pay
@@ -43,7 +44,9 @@ def registering(msisdn: str = NEW["number"], birth_date: str = "1990-12-31") -> 
 async def choose_pin(shop: Shop) -> str:
     leader, own = shop.leader, dict[str, Any](request_id=raw(1), msisdn=NEW["number"], currency="KES")
     guard = Guard(shop.node, leader.metrics, str)
-    counter = CustomersServicer(leader.view, leader.pipeline, ReadBarrier(shop.node, str), guard, leader.admission)
+    counter = CustomersServicer(
+        servicer_parts(leader.view, leader.pipeline, leader.admission, ReadBarrier(shop.node, str), guard)
+    )
     shown = await counter.CheckIdNumber(customers_pb2.CheckIdNumberRequest(id_number="23456789", **own), Context())
     return (
         await counter.SetPin(customers_pb2.SetPinRequest(permit=shown.permit, new_pin="7391", **own), Context())

@@ -21,7 +21,7 @@ from node.service.payments.stored import StoredPayments
 from node.service.rpc.guard import Guard
 from node.service.rpc.raft_waits import ReadBarrier
 from tests.service.books import open_books
-from tests.service.leader import Leader, available_minor
+from tests.service.leader import Leader, available_minor, servicer_parts
 from tests.service.one_node import PIN, START_NS, OneNode, raw
 from tests.service.served import channel_to
 from tests.service.test_record_retention import archived
@@ -44,7 +44,7 @@ class Shop:
         self.leader = leader
         guard, barrier = Guard(self.node, leader.metrics, lambda: ""), ReadBarrier(self.node, lambda: "")
         self.servicer = PayRequestsServicer(
-            self.node.store, leader.view, leader.pipeline, leader.admission, barrier, guard
+            servicer_parts(leader.view, leader.pipeline, leader.admission, barrier, guard)
         )
 
     async def ask(self, number: int, **changes: Any) -> payments_pb2.RequestPaymentResponse:
