@@ -48,7 +48,7 @@ from node.servicers.staff import StaffServicer
 from node.storage.books.ledger_store import LedgerStore
 
 
-class Surroundings(NamedTuple):
+class NodeEnvironment(NamedTuple):
     """What the services need from the process that runs them."""
 
     store: LedgerStore
@@ -69,7 +69,7 @@ class Surroundings(NamedTuple):
 class Services:
     """Everything between a gRPC call and the log, except the administration of the process itself."""
 
-    def __init__(self, config: NodeConfig, around: Surroundings) -> None:
+    def __init__(self, config: NodeConfig, around: NodeEnvironment) -> None:
         self._config, self._around = config, around
         store, consensus, time_ns, metrics = around.store, around.consensus, around.time_ns, around.metrics
         self.guard = guard = Guard(consensus, metrics, around.leader_address)

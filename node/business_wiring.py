@@ -64,4 +64,4 @@ class BusinessApi:
 
     def runners(self) -> list[Coroutine[Any, Any, None]]:
         jobs = self.parts.view.cached(Jobs)
-        return [jobs["operations"].restart(self.operations.rounds.run), jobs["callbacks"].restart(self.callbacks.run)]
+        return [jobs["operations"].restart(self.operations.writer.run), jobs["callbacks"].restart(self.callbacks.run)]

@@ -25,7 +25,7 @@ from kibubu_shared.process.serving_loop import ServingLoop
 from kibubu_shared.process.settings import host_and_port
 from kibubu_shared.process.start import MetricsPage, serve_metrics
 from kibubu_shared.process.tuning import freeze_startup_objects
-from node.assembly import Services, Surroundings
+from node.assembly import NodeEnvironment, Services
 from node.business_wiring import add_servicers
 from node.consensus.engine import EXIT_FATAL
 from node.consensus.handshake import PeerSettings
@@ -184,7 +184,7 @@ class Node:
 
     def _build_server(self, fraud: FraudClient | None) -> GrpcServer:
         config, engine, store = self._config, self._engine, self._store
-        around = Surroundings(
+        around = NodeEnvironment(
             store, engine, engine.time_ns, self._tariffs, self._pin_key, self._metrics, fraud, self._applied,
             self._leader_address, lambda: self._room.shortage, engine.rules_known,
             lambda: self._all_have(MASTER_KEY_SETTING), self._die,

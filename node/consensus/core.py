@@ -148,7 +148,7 @@ class SafeRaft:
         self._is_unfinished = is_receiver and not self._was_short and not raft.is_leader()
         if self._was_short or self._is_unfinished:
             return False
-        raft.tick(may_stand=self.elections.campaign())  # elects, commits, and calls the hooks
+        raft.tick(may_campaign=self.elections.campaign())  # elects, commits, and calls the hooks
         term = raft.term()
         self.acks.flush(term)
         leader.settle()

@@ -153,13 +153,13 @@ class RaftState(SyncObj):  # type: ignore[misc]  # the library has no types
         """Make the library use this node's clock and random number generator on the calling thread."""
         bind(self._clock, self._randomness)
 
-    def tick(self, *, may_stand: bool) -> None:
-        """Run the library's tick, which starts an election only if `may_stand` is true.
+    def tick(self, *, may_campaign: bool) -> None:
+        """Run the library's tick, which starts an election only if `may_campaign` is true.
 
         The library starts an election when its deadline has passed, so the deadline is replaced during the tick.
         """
         deadline = self._SyncObj__raftElectionDeadline
-        self._SyncObj__raftElectionDeadline = 0.0 if may_stand else math.inf
+        self._SyncObj__raftElectionDeadline = 0.0 if may_campaign else math.inf
         self._onTick(0.0)
         if self._SyncObj__raftElectionDeadline == math.inf:
             self._SyncObj__raftElectionDeadline = deadline

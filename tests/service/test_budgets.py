@@ -107,7 +107,7 @@ class Platform:
             payment.original_payment_id = answer.operation.operation_id
 
     async def call_back(self):
-        await self.bank.business.operations.rounds.settle()
+        await self.bank.business.operations.writer.settle()
         self.callbacks.poll()
         delivered = 0
         while parcels := self.callbacks.parcels(COUNT, COUNT):

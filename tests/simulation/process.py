@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from prometheus_client import CollectorRegistry
 
-from node.assembly import Services, Surroundings
+from node.assembly import NodeEnvironment, Services
 from node.consensus.core import SafeRaft
 from node.consensus.engine import RaftEngine
 from node.consensus.interfaces import InstallSnapshotNow
@@ -142,7 +142,7 @@ class Process:
             unscored_allow_max_minor=UNSCORED_ALLOW_MAX_MINOR,
             scored_codes=(requests.CODE,) if settings.score_transfers else (),
         )  # fmt: skip
-        around = Surroundings(
+        around = NodeEnvironment(
             store, self.consensus, self.engine.time_ns, TariffsInForce(store, _TARIFFS), PIN_KEY, metrics,
             SimFraudClient(self, metrics), AppliedSignal(lambda: store.applied_position), self._leader, str,
             self._rules_known_by_all, lambda: True, self._found_damage,

@@ -128,7 +128,7 @@ class Validations:
         question = _PendingValidation(parcel, self._loop.create_future(), self._loop.time() + limits.VALIDATION_S)
         self._open[ticket.validation_id] = self._unclaimed[ticket.validation_id] = question
         self._open_of[business] += 1
-        self._shared.has_news.set()
+        self._shared.has_work.set()
         try:
             await asyncio.wait([question.report], timeout=limits.VALIDATION_CLAIM_S)
             if ticket.validation_id not in self._unclaimed:
@@ -183,8 +183,8 @@ class CourierServicer(Servicer, callbacks_pb2_grpc.CourierServiceServicer):
         with suppress(TimeoutError):
             async with asyncio.timeout(limits.CLAIM_WAIT_S):
                 while not (parcels := self._parcels(request)):
-                    self._shared.has_news.clear()
-                    await self._shared.has_news.wait()
+                    self._shared.has_work.clear()
+                    await self._shared.has_work.wait()
         return pb.ClaimParcelsResponse(parcels=parcels)
 
     def _parcels(self, request: pb.ClaimParcelsRequest) -> list[pb.Parcel]:

@@ -79,7 +79,7 @@ class CallbackContext:
     causes: Causes
     show: Callable[[Operation], object]  # adds an operation's fields that are not stored
     metrics: CallbackMetrics
-    has_news: asyncio.Event  # wakes the waiting ClaimParcels calls
+    has_work: asyncio.Event  # wakes the waiting ClaimParcels calls
 
 
 class Dispatcher:
@@ -105,7 +105,7 @@ class Dispatcher:
             for outbox in page:
                 if outbox.value.spans:
                     self.schedule.outbox(outbox.key)
-            self._shared.has_news.set()
+            self._shared.has_work.set()
             await asyncio.sleep(0)
 
     async def _follow(self) -> None:
@@ -140,8 +140,8 @@ class Dispatcher:
         self._announce()
 
     def _announce(self) -> None:
-        if not self._shared.has_news.is_set() and self.schedule.may_have_due and not self._job.is_paused():
-            self._shared.has_news.set()
+        if not self._shared.has_work.is_set() and self.schedule.may_have_due and not self._job.is_paused():
+            self._shared.has_work.set()
 
     def parcels(self, room: int, room_for_slow: int) -> list[pb.Parcel]:
         now_ns, size, parcels = self._view.time_ns(), 0, []

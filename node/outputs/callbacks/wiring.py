@@ -65,4 +65,4 @@ class Callbacks:
                 raise others.exceptions[0] from None  # The node recognises damaged storage by the error's class.
         finally:
             self._dispatch = None
-            self._shared.has_news.set()
+            self._shared.has_work.set()

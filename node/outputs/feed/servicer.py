@@ -138,7 +138,7 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
 
         Otherwise the subscriber would wait for that position and silently miss the events before it.
         """
-        restored = self._store.left_out_by(position)
+        restored = self._store.restore_that_lost(position)
         if restored is not None and (position, offset) != (restored.behind + 1, 0):
             raise AheadOfLogError(
                 f"from_position: the ledger was restored on {restored.time} from a backup that ends at "

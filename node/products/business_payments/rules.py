@@ -259,7 +259,7 @@ class OperationPayer:
             order = order_of(self._view, operation, number)
             if isinstance(order, Order):
                 recheck = partial(self._recheck, operation, check)
-                signing = Signing(is_authorised=True, alone_on=number, recheck=recheck, on_validation=turn.close)
+                signing = Signing(is_authorised=True, claim=number, recheck=recheck, on_validation=turn.close)
                 traced = operation.operation_id
                 origins = {number: (traced, submission_span_id(traced))} if TRACER.is_on else None
                 await self._pipeline.decide(replace(order, signer_account=turn_account, signing=signing), "", origins)

@@ -43,46 +43,46 @@ async def get_consent(
     view: LedgerView, key: Key, request: accounts_pb2.GetConsentRequest
 ) -> accounts_pb2.GetConsentResponse:
     parties.require(key, RIGHT_READ, RIGHT_COLLECT)
-    book = ConsentStore(view)
-    stored = _named_consent(book, key, request.account, request.consent_id, request.code)
-    return accounts_pb2.GetConsentResponse(consent=_shown(book, key, stored))
+    consents = ConsentStore(view)
+    stored = _named_consent(consents, key, request.account, request.consent_id, request.code)
+    return accounts_pb2.GetConsentResponse(consent=_shown(consents, key, stored))
 
 
 async def list_consents(
     view: LedgerView, key: Key, request: accounts_pb2.ListConsentsRequest
 ) -> accounts_pb2.ListConsentsResponse:
     parties.require(key, RIGHT_READ, RIGHT_COLLECT)
-    book, account = ConsentStore(view), require_account(view, key, request.account).account_number
+    consents, account = ConsentStore(view), require_account(view, key, request.account).account_number
 
     def matching(listed: RecordVersion[str]) -> StoredConsent | None:
-        stored = book.find(listed.value)
-        if stored is None or (request.states and book.state(stored) not in request.states):
+        stored = consents.find(listed.value)
+        if stored is None or (request.states and consents.state(stored) not in request.states):
             return None
         return stored if is_held_by(key, stored) else None
 
     listed = paging.appended(view.store, OF_BUSINESS, business_key(key.business, account, request.kind), request.window)
     found, count = await paging.page_of(map(matching, listed), request.window)
-    return accounts_pb2.ListConsentsResponse(consents=[_shown(book, key, one) for one in found], **count)
+    return accounts_pb2.ListConsentsResponse(consents=[_shown(consents, key, one) for one in found], **count)
 
 
-def _shown(book: ConsentStore, key: Key, stored: StoredConsent) -> Consent:
-    return shown_to(key, book.reveal(stored, book.described(stored)))
+def _shown(consents: ConsentStore, key: Key, stored: StoredConsent) -> Consent:
+    return shown_to(key, consents.reveal(stored, consents.described(stored)))
 
 
 def account_of_consent(view: LedgerView, key: Key, party: Party, wanted_currency: str) -> Party | None:
-    book = ConsentStore(view)
-    stored = book.of_key(key, party.number)
+    consents = ConsentStore(view)
+    stored = consents.of_key(key, party.number)
     account, currency = stored.consent.account.account_number, stored.consent.currency
     agrees = wanted_currency in ("", currency) and parties.agree(view, key, party, currency, account)
-    return None if book.obstacle(stored) or not agrees else parties.party_of(view, account)
+    return None if consents.obstacle(stored) or not agrees else parties.party_of(view, account)
 
 
-def _named_consent(book: ConsentStore, key: Key, account: Party, consent_id: str, code: str) -> StoredConsent:
+def _named_consent(consents: ConsentStore, key: Key, account: Party, consent_id: str, code: str) -> StoredConsent:
     """Return the key's consent with this ID or code. Raise RefusedError if it is missing or for another account."""
-    stored = book.of_key(key, consent_id, code)
-    names_itself = account.kind == BY_CONSENT and book.find(account.number) == stored
+    stored = consents.of_key(key, consent_id, code)
+    names_itself = account.kind == BY_CONSENT and consents.find(account.number) == stored
     if account.number and not names_itself:
-        named = require_account(book.view, key, account, stored.consent.currency)
+        named = require_account(consents.view, key, account, stored.consent.currency)
         if named.account_number != stored.consent.account.account_number:
             raise RefusedError(REASON_NOT_FOUND, "account", "this account has no such consent")
     return stored
@@ -99,35 +99,35 @@ class _ConsentKind(OrderKind):
     def __init__(self, view: LedgerView, wake: Callable[[bytes], None]) -> None:
         self._view, self._wake = view, wake
 
-    def _ask_phone(self, book: ConsentStore, stored: StoredConsent, terms: pb.Terms, operation: Operation) -> Next:
-        self._check_phone(book, stored)
-        operation.wait, operation.expire_time_ns = WAIT_CUSTOMER, book.draft.now_ns + CONSENT_WAIT_S * NS
+    def _ask_phone(self, consents: ConsentStore, stored: StoredConsent, terms: pb.Terms, operation: Operation) -> Next:
+        self._check_phone(consents, stored)
+        operation.wait, operation.expire_time_ns = WAIT_CUSTOMER, consents.draft.now_ns + CONSENT_WAIT_S * NS
         stored.request.CopyFrom(StoredConsent.Request(terms=terms, operation_id=operation.operation_id))
         stored.request.expire_time_ns = operation.expire_time_ns
-        book.list_on_phone(stored)
-        book.save(stored, book.for_phone(stored, is_request=True))
-        operation.consent.CopyFrom(book.described(stored))
+        consents.list_on_phone(stored)
+        consents.save(stored, consents.for_phone(stored, is_request=True))
+        operation.consent.CopyFrom(consents.described(stored))
         return Next(operation.expire_time_ns)
 
-    def _check_phone(self, book: ConsentStore, stored: StoredConsent) -> None:
+    def _check_phone(self, consents: ConsentStore, stored: StoredConsent) -> None:
         account, columns = stored.consent.account.account_number, self._view.store.columns
         if columns[account, Column.FLAGS] & SHUT or not self._view.parties.handle_of(account, "msisdn"):
             raise RefusedError(common.REASON_PAYER_NOT_ACTIVE, "account", "is frozen or closed, or has no phone number")
         if columns[stored.consent.payee.account_number, Column.FLAGS] & SHUT:
             raise RefusedError(common.REASON_PAYEE_NOT_ACTIVE, "payee", "is frozen or closed")
-        others = [one for one in book.open_of(account) if one.consent.consent_id != stored.consent.consent_id]
+        others = [one for one in consents.open_of(account) if one.consent.consent_id != stored.consent.consent_id]
         if len(others) >= CONSENTS_OPEN_MAX:
             sentence = f"already has the maximum of {CONSENTS_OPEN_MAX} pending or active consents"
             raise RefusedError(common.REASON_PAYER_BUSY, "account", sentence)
-        if sum(book.waits(one) and one.business == stored.business for one in others) >= CONSENTS_WAITING_MAX:
+        if sum(consents.waits(one) and one.business == stored.business for one in others) >= CONSENTS_WAITING_MAX:
             sentence = f"already has {CONSENTS_WAITING_MAX} pending consent requests from this business"
             raise RefusedError(common.REASON_PAYER_BUSY, "account", sentence)
 
     def advance(self, draft: Draft, operation: Operation) -> Next | None:
-        book, operation_id = ConsentStore(self._view, draft), operation.operation_id
-        stored = book.find(operation.consent.consent_id) or StoredConsent()
+        consents, operation_id = ConsentStore(self._view, draft), operation.operation_id
+        stored = consents.find(operation.consent.consent_id) or StoredConsent()
         if stored.approved_operation_id == operation_id:
-            _complete(book, stored, operation)
+            _complete(consents, stored, operation)
             return None
         if stored.declined_operation_id == operation_id:
             raise RefusedError(common.REASON_DECLINED, "", "the customer declined the consent")
@@ -135,7 +135,7 @@ class _ConsentKind(OrderKind):
             raise RefusedError(
                 common.REASON_CANCELLED, "", "the consent request was cancelled, or replaced by one with other terms"
             )
-        if not book.waits(stored):
+        if not consents.waits(stored):
             raise RefusedError(common.REASON_EXPIRED, "", "the customer did not approve the consent in time")
         return Next(operation.expire_time_ns)
 
@@ -143,36 +143,36 @@ class _ConsentKind(OrderKind):
         return True
 
     def release(self, draft: Draft, operation: Operation) -> None:
-        book = ConsentStore(self._view, draft)
-        stored = book.find(operation.consent.consent_id) or StoredConsent()
-        if stored.request.operation_id == operation.operation_id and book.waits(stored):
-            book.drop_request(stored, pb.CONSENT_STATE_CANCELLED)
-        operation.consent.CopyFrom(book.described(stored))
+        consents = ConsentStore(self._view, draft)
+        stored = consents.find(operation.consent.consent_id) or StoredConsent()
+        if stored.request.operation_id == operation.operation_id and consents.waits(stored):
+            consents.drop_request(stored, pb.CONSENT_STATE_CANCELLED)
+        operation.consent.CopyFrom(consents.described(stored))
 
     def show(self, operation: Operation) -> None:
-        book = ConsentStore(self._view)
-        if (stored := book.find(operation.consent.consent_id)) is not None:
-            book.reveal(stored, operation.consent)
+        consents = ConsentStore(self._view)
+        if (stored := consents.find(operation.consent.consent_id)) is not None:
+            consents.reveal(stored, operation.consent)
 
 
 class AskConsentKind(_ConsentKind):
     def begin(self, draft: Draft, key: Key, operation: Operation) -> Next | None:
-        book, order = ConsentStore(self._view, draft), operation.order.ask_consent
-        consent = self._new(book, key, order)
+        consents, order = ConsentStore(self._view, draft), operation.order.ask_consent
+        consent = self._new(consents, key, order)
         consent.consent_id, operation.account_number = operation.operation_id.hex(), consent.payee.account_number
         # A phone always needs approval, because a person signing up could enter the business's own number or wallet ID.
         account = consent.account
         is_own = account.kind in BUSINESS_KEYS and bool(parties.own_account(key, account.account_number))
         stored = StoredConsent(consent=consent, business=key.business, is_own=is_own, is_paused=order.is_paused)
-        book.index(stored)
+        consents.index(stored)
         if not is_own:
-            return self._ask_phone(book, stored, consent.terms, operation)
+            return self._ask_phone(consents, stored, consent.terms, operation)
         stored.consent.state, stored.approve_time_ns = pb.CONSENT_STATE_ACTIVE, draft.now_ns
-        book.save(stored)
-        _complete(book, stored, operation)
+        consents.save(stored)
+        _complete(consents, stored, operation)
         return None
 
-    def _new(self, book: ConsentStore, key: Key, order: AskConsent) -> Consent:
+    def _new(self, consents: ConsentStore, key: Key, order: AskConsent) -> Consent:
         if not order.kind or order.kind not in pb.ConsentKind.values():
             raise RefusedError(REASON_INVALID, "kind", "must be a mandate, a link or a code")
         require_rights(key, order.kind, order.terms)
@@ -184,12 +184,12 @@ class AskConsentKind(_ConsentKind):
         return Consent(
             kind=order.kind,
             state=pb.CONSENT_STATE_WAITING,
-            terms=completed(order.kind, order.terms, book.today(currency)),
+            terms=completed(order.kind, order.terms, consents.today(currency)),
             currency=currency,
             account=account,
             payee=parties.require_own_account(self._view, key, order.payee, currency, "payee"),
             redeemers=[self._redeemer(key, one, currency) for one in order.redeemers],
-            create_time_ns=book.draft.now_ns,
+            create_time_ns=consents.draft.now_ns,
         )
 
     def _redeemer(self, key: Key, party: Party, currency: str) -> Party:
@@ -200,27 +200,27 @@ class AskConsentKind(_ConsentKind):
 
 class ChangeConsentKind(_ConsentKind):
     def begin(self, draft: Draft, key: Key, operation: Operation) -> Next | None:
-        book, order = ConsentStore(self._view, draft), operation.order.change_consent
+        consents, order = ConsentStore(self._view, draft), operation.order.change_consent
         code, order.code = order.code, ""  # Remove the secret code, because the order is stored even if it fails.
-        stored = _named_consent(book, key, order.account, order.consent_id, code)
+        stored = _named_consent(consents, key, order.account, order.consent_id, code)
         consent = stored.consent
         require_rights(key, consent.kind, consent.terms)
         order.consent_id, operation.account_number = consent.consent_id, consent.payee.account_number
         if stored.HasField("request"):
             self._wake(stored.request.operation_id)
-        if (state := book.state(stored)) not in OPEN:
+        if (state := consents.state(stored)) not in OPEN:
             if not state == order.state == pb.CONSENT_STATE_CANCELLED:
-                raise RefusedError(common.REASON_WRONG_STATE, "consent_id", book.obstacle(stored))
+                raise RefusedError(common.REASON_WRONG_STATE, "consent_id", consents.obstacle(stored))
         elif order.state == pb.CONSENT_STATE_CANCELLED:
-            book.cancel(stored)
-        elif (wider := _change(book, stored, order)) is not None:
+            consents.cancel(stored)
+        elif (wider := _change(consents, stored, order)) is not None:
             require_rights(key, consent.kind, wider)
-            return self._ask_phone(book, stored, wider, operation)
-        _complete(book, stored, operation)
+            return self._ask_phone(consents, stored, wider, operation)
+        _complete(consents, stored, operation)
         return None
 
 
-def _change(book: ConsentStore, stored: StoredConsent, order: ChangeConsent) -> pb.Terms | None:
+def _change(consents: ConsentStore, stored: StoredConsent, order: ChangeConsent) -> pb.Terms | None:
     """Apply the change and return None, or return the new terms if the customer must approve them first."""
     consent = stored.consent
     if order.state and order.state not in IN_FORCE:
@@ -230,14 +230,14 @@ def _change(book: ConsentStore, stored: StoredConsent, order: ChangeConsent) -> 
     if order.changed_terms and consent.kind == pb.CONSENT_KIND_CODE:
         raise RefusedError(REASON_INVALID, "terms", "the terms of a one-time code cannot be changed")
     terms = changed(consent.terms, order.terms, order.changed_terms)
-    terms = completed(consent.kind, terms, book.today(consent.currency))
+    terms = completed(consent.kind, terms, consents.today(consent.currency))
     if terms != consent.terms and consent.state == pb.CONSENT_STATE_WAITING:
         consent.terms.CopyFrom(terms)
         return terms
     if not stored.is_own and allows_more(terms, consent.terms):
         return terms
     consent.terms.CopyFrom(terms)
-    book.save(stored)
+    consents.save(stored)
     return None
 
 
@@ -247,9 +247,9 @@ def require_rights(key: Key, kind: int, terms: pb.Terms) -> None:
     parties.require(key, RIGHT_COLLECT if may_pull else RIGHT_PAY_OUT if terms.may_push else RIGHT_READ)
 
 
-def _complete(book: ConsentStore, stored: StoredConsent, operation: Operation) -> None:
+def _complete(consents: ConsentStore, stored: StoredConsent, operation: Operation) -> None:
     operation.state = STATE_COMPLETED
-    operation.consent.CopyFrom(book.described(stored))
+    operation.consent.CopyFrom(consents.described(stored))
 
 
 class BusinessConsents:
@@ -269,12 +269,12 @@ class BusinessConsents:
         business = request.business if key is None else key.business
         if not BUSINESS_FORM.fullmatch(business):
             raise RefusedError(REASON_INVALID, "business", "must be 2 to 32 lowercase letters, digits and hyphens")
-        book, response = ConsentStore(self._view), accounts_pb2.ListBusinessConsentsResponse()
+        consents, response = ConsentStore(self._view), accounts_pb2.ListBusinessConsentsResponse()
         entries = list(islice(_entries(self._view.store, business, request.page_token), PAGE_CONSENTS_MAX))
         async for entry in paging.paced(entries):
-            stored = book.find(entry.value)
+            stored = consents.find(entry.value)
             if stored is not None and (key is None or is_held_by(key, stored)):
-                consent = book.described(stored)
+                consent = consents.described(stored)
                 if request.kind in (0, consent.kind) and (not request.states or consent.state in request.states):
                     response.consents.append(consent)
         if len(entries) == PAGE_CONSENTS_MAX:
@@ -285,8 +285,8 @@ class BusinessConsents:
         self, key: Key | None, request: accounts_pb2.CancelConsentRequest
     ) -> accounts_pb2.CancelConsentResponse:
         def change(draft: Draft) -> accounts_pb2.CancelConsentResponse:
-            book = ConsentStore(self._view, draft)
-            stored = book.find(request.consent_id)
+            consents = ConsentStore(self._view, draft)
+            stored = consents.find(request.consent_id)
             if stored is None or not (stored.business == request.business if key is None else is_held_by(key, stored)):
                 raise RefusedError(REASON_NOT_FOUND, "consent_id", "this business has no such mandate, link or code")
             if key is not None:
@@ -294,8 +294,8 @@ class BusinessConsents:
             if stored.HasField("request"):
                 self._operations.wake(stored.request.operation_id)
             if stored.consent.state in OPEN:  # also a used-up consent, which a failed payment would revive
-                book.cancel(stored)
-            return accounts_pb2.CancelConsentResponse(consent=book.described(stored))
+                consents.cancel(stored)
+            return accounts_pb2.CancelConsentResponse(consent=consents.described(stored))
 
         return await self._operations.write(change)
 

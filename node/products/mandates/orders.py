@@ -47,15 +47,15 @@ class ConsentPayments:
     def with_parties(self, draft: Draft, key: Key, pay: Pay) -> Pay:
         if not pay.consent_id and pay.payee.kind != parties.BY_CONSENT:
             return pay
-        book, named = ConsentStore(self._view, draft), Pay()
+        consents, named = ConsentStore(self._view, draft), Pay()
         named.CopyFrom(pay)
         if pay.payee.kind == parties.BY_CONSENT:
-            link = _mandate_or_link(book, key, pay.payee.number, "payee")
-            if obstacle := book.obstacle(link) or _not_pushed(link, pay):
+            link = _mandate_or_link(consents, key, pay.payee.number, "payee")
+            if obstacle := consents.obstacle(link) or _not_pushed(link, pay):
                 raise RefusedError(REASON_NO_CONSENT, "payee", obstacle)
             named.payee.CopyFrom(parties.require_account(self._view, key, pay.payee, field="payee"))
         if pay.consent_id:
-            stored = _mandate_or_link(book, key, pay.consent_id, "consent_id")
+            stored = _mandate_or_link(consents, key, pay.consent_id, "consent_id")
             if not pay.payee.number:
                 named.payee.CopyFrom(stored.consent.payee)
             if stored.is_own and not pay.payer.number:
@@ -63,17 +63,21 @@ class ConsentPayments:
         return named
 
     def take(self, draft: Draft, key: Key, operation: Operation) -> int:
-        book, pay, transaction = ConsentStore(self._view, draft), operation.order.pay, operation.transaction
+        consents, pay, transaction = ConsentStore(self._view, draft), operation.order.pay, operation.transaction
         if pay.code:
-            stored = _by_code(book, key, pay.code, transaction.payer.account_number)
+            stored = _by_code(consents, key, pay.code, transaction.payer.account_number)
         else:
-            stored = _mandate_or_link(book, key, pay.consent_id, "consent_id")
-        if obstacle := book.obstacle(stored) or _not_covered(key, stored, transaction) or _not_due(book, stored):
+            stored = _mandate_or_link(consents, key, pay.consent_id, "consent_id")
+        if (
+            obstacle := consents.obstacle(stored)
+            or _not_covered(key, stored, transaction)
+            or _not_due(consents, stored)
+        ):
             raise RefusedError(REASON_NO_CONSENT, "code" if pay.code else "consent_id", obstacle)
         pay.consent_id = stored.consent.consent_id
         stored.consent.payments += 1
         stored.last_draw_time_ns, stored.last_draw_operation_id = draft.now_ns, operation.operation_id
-        book.save(stored)
+        consents.save(stored)
         return stored.consent.account.account_number
 
     def check(self, operation: Operation) -> PaymentStatus:
@@ -82,36 +86,36 @@ class ConsentPayments:
         return PaymentStatus.OK if is_in_force else PaymentStatus.REQUEST_WAS_DECLINED
 
     def release(self, draft: Draft, operation: Operation) -> None:
-        book = ConsentStore(self._view, draft)
-        if (stored := book.find(operation.order.pay.consent_id)) is None:
+        consents = ConsentStore(self._view, draft)
+        if (stored := consents.find(operation.order.pay.consent_id)) is None:
             return
-        if book.state(stored) == pb.CONSENT_STATE_USED_UP and not stored.is_own:
-            book.list_on_phone(stored)  # The consent is active again, but may have been removed from the phone's list.
+        if consents.state(stored) == pb.CONSENT_STATE_USED_UP and not stored.is_own:
+            consents.list_on_phone(stored)  # It is active again, but may have been removed from the phone's list.
         stored.consent.payments -= 1
         if stored.last_draw_operation_id == operation.operation_id:
             stored.last_draw_time_ns = 0
-        book.save(stored)
+        consents.save(stored)
 
 
-def _mandate_or_link(book: ConsentStore, key: Key, consent_id: str, field: str) -> StoredConsent:
-    stored = book.find(consent_id)
+def _mandate_or_link(consents: ConsentStore, key: Key, consent_id: str, field: str) -> StoredConsent:
+    stored = consents.find(consent_id)
     if stored is None or not is_held_by(key, stored) or stored.consent.kind == pb.CONSENT_KIND_CODE:
         raise RefusedError(REASON_NO_CONSENT, field, "this API key has no such mandate or link")
     return stored
 
 
-def _by_code(book: ConsentStore, key: Key, code: str, payer: int) -> StoredConsent:
+def _by_code(consents: ConsentStore, key: Key, code: str, payer: int) -> StoredConsent:
     """Find a consent by its one-time code, limiting wrong guesses per hour.
 
     Guesses are counted per business and payer, so an attacker locks out neither a shop's other customers nor a
     customer's other shops. All guesses that name no payer share one count.
     """
-    hour, second = divmod(book.draft.now_ns // NS, _HOUR_S)
+    hour, second = divmod(consents.draft.now_ns // NS, _HOUR_S)
     tally_key = f"{key.business}/{payer}/{hour}"
-    if book.draft.version(_WRONG_CODES, tally_key) >= WRONG_CODES_HOUR_MAX:
+    if consents.draft.version(_WRONG_CODES, tally_key) >= WRONG_CODES_HOUR_MAX:
         sentence = "too many wrong codes were sent in this hour; try again later"
         raise RefusedError(REASON_RATE_LIMITED, "code", sentence, retry_after_s=_HOUR_S - second)
-    stored = book.by_code(code)
+    stored = consents.by_code(code)
     if stored is None or payer not in (0, stored.consent.account.account_number):
         raise _WrongCodeError(tally_key)
     return stored
@@ -153,11 +157,11 @@ def _is_for(key: Key, stored: StoredConsent, payee: Party) -> bool:
     return parties.own_account(key, payee.account_number) is not None and (not fits or any(fits))
 
 
-def _not_due(book: ConsentStore, stored: StoredConsent) -> str:
+def _not_due(consents: ConsentStore, stored: StoredConsent) -> str:
     terms, currency = stored.consent.terms, stored.consent.currency
     if not terms.frequency.days and not terms.frequency.months:
         return ""
-    due = last_due_day(terms, book.today(currency))
+    due = last_due_day(terms, consents.today(currency))
     if due is None:
         return "the mandate's first payment is not due yet"
     is_drawn = stored.last_draw_time_ns >= clock_of(currency).start_ns(due)

@@ -36,8 +36,8 @@ def _export(view: LedgerView, account: PersonalAccount) -> None:
 
 
 def _scheduled(view: LedgerView, account: int) -> Iterator[Holding]:
-    book = ConsentStore(view)
-    for one in map(book.for_phone, book.open_of(account)):
+    consents = ConsentStore(view)
+    for one in map(consents.for_phone, consents.open_of(account)):
         yield scheduled("consent", one.terms.amount_max_minor, one.number or "", one.business_name)
 
 

@@ -25,10 +25,10 @@ class ConsentsServicer(ProductServicer, consents_pb2_grpc.ConsentsServiceService
         self, request: pb.ListPhoneConsentsRequest, context: Any
     ) -> pb.ListPhoneConsentsResponse:
         await self._barrier()
-        book = ConsentStore(self._view)
-        found = book.open_of(self._view.parties.customer(request.currency, request.msisdn))
-        listed = [book.for_phone(one, is_request=True) for one in found if book.waits(one)]
-        listed += (book.for_phone(one) for one in found if one.number)
+        consents = ConsentStore(self._view)
+        found = consents.open_of(self._view.parties.customer(request.currency, request.msisdn))
+        listed = [consents.for_phone(one, is_request=True) for one in found if consents.waits(one)]
+        listed += (consents.for_phone(one) for one in found if one.number)
         return pb.ListPhoneConsentsResponse(consents=sorted(listed, key=lambda one: -one.number))
 
     @leader_only
@@ -49,14 +49,14 @@ class ConsentsServicer(ProductServicer, consents_pb2_grpc.ConsentsServiceService
         """A retry with a PIN that has been replaced approves nothing, but still reports an earlier approval."""
         if (refusal := current_verdict(self._view, account, pin_check).status) == PaymentStatus.PIN_LOCKED:
             return _response(PaymentStatus.PIN_LOCKED)
-        book = ConsentStore(self._view, draft)
-        stored = book.by_number(account, number)
-        if stored is not None and stored.request.number == number and book.waits(stored) and not refusal:
+        consents = ConsentStore(self._view, draft)
+        stored = consents.by_number(account, number)
+        if stored is not None and stored.request.number == number and consents.waits(stored) and not refusal:
             self._parts.operations.wake(stored.request.operation_id)
-            book.approve(stored)
+            consents.approve(stored)
         if stored is None or stored.number != number or stored.consent.state not in IN_FORCE:
             return _response(PaymentStatus.REQUEST_EXPIRED)
-        return _response(OK, code="" if refusal else book.code_of(stored))
+        return _response(OK, code="" if refusal else consents.code_of(stored))
 
     @leader_only
     async def EndConsent(self, request: pb.EndConsentRequest, context: Any) -> PhoneConsentResponse:
@@ -68,17 +68,17 @@ class ConsentsServicer(ProductServicer, consents_pb2_grpc.ConsentsServiceService
         Declining new terms leaves the old ones in force. The number of any terms that were ever in force cancels the
         whole consent.
         """
-        book = ConsentStore(self._view, draft)
-        stored = book.by_number(self._view.parties.customer(request.currency, request.msisdn), request.number)
+        consents = ConsentStore(self._view, draft)
+        stored = consents.by_number(self._view.parties.customer(request.currency, request.msisdn), request.number)
         if stored is None:
             return _response(PaymentStatus.REQUEST_NOT_FOUND)
         if stored.HasField("request"):
             self._parts.operations.wake(stored.request.operation_id)
-        if request.number > stored.number and book.waits(stored):
+        if request.number > stored.number and consents.waits(stored):
             stored.declined_operation_id = stored.request.operation_id
-            book.drop_request(stored, pb.CONSENT_STATE_DECLINED)
+            consents.drop_request(stored, pb.CONSENT_STATE_DECLINED)
         elif request.number <= stored.number and stored.consent.state in IN_FORCE:
-            book.cancel(stored)
+            consents.cancel(stored)
         return _response(OK)
 
 

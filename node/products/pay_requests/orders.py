@@ -106,7 +106,7 @@ def open_orders(view: LedgerView, payments: Sequence[Payment]) -> dict[int, Orde
 def _signed(requests: PayRequests, operation: Operation, order: Order) -> Order:
     number = order.posting.first_id
     signing = Signing(
-        alone_on=number, recheck=lambda: requests.problem(request_of(operation)), if_refused=partial(_ending, number)
+        claim=number, recheck=lambda: requests.problem(request_of(operation)), if_refused=partial(_ending, number)
     )
     return replace(order, signing=signing)
 

@@ -28,7 +28,7 @@ class AskStandingOrderKind(OrderKind):
         self._view = view
 
     def begin(self, draft: Draft, key: Key, operation: Operation) -> Next | None:
-        book, ask = OrderStore(self._view, draft), operation.order.ask_standing_order
+        order_store, ask = OrderStore(self._view, draft), operation.order.ask_standing_order
         terms = ask.terms
         parties.require(key, RIGHT_COLLECT)
         if terms.kind not in _HANDLES:
@@ -38,19 +38,19 @@ class AskStandingOrderKind(OrderKind):
         payee = common.Party(kind=_HANDLES[terms.kind], number=terms.payee)
         payee = parties.require_own_account(self._view, key, payee, terms.currency, "payee")
         operation.account_number = payee.account_number
-        if problem := rules.schedule_problem(terms, book.today(terms.currency)):
+        if problem := rules.schedule_problem(terms, order_store.today(terms.currency)):
             field, _, rule = problem.partition(": ")
             raise RefusedError(common.REASON_INVALID, field, rule)
-        new = book.drafted(self._view.parties.customer(terms.currency, ask.msisdn), terms)
+        new = order_store.drafted(self._view.parties.customer(terms.currency, ask.msisdn), terms)
         if isinstance(new, PaymentStatus):
             raise refused_by(new)
-        _check_room(book.open_of(new.account_number), key.business, ask.name)
+        _check_room(order_store.open_of(new.account_number), key.business, ask.name)
         # An order pays from the day after its approval, so a later approval would miss the first instalment.
         first_ns = clock_of(terms.currency).day_start_ns(new.terms.first_day)
         new.expire_time_ns = operation.expire_time_ns = min(draft.now_ns + ANSWER_S * NS, first_ns)
         new.state, new.business, new.name = pb.ORDER_STATE_REQUESTED, key.business, ask.name
         new.operation_id, operation.wait = operation.operation_id, WAIT_CUSTOMER
-        book.add(new, operation.operation_id)
+        order_store.add(new, operation.operation_id)
         return Next(operation.expire_time_ns)
 
     def advance(self, draft: Draft, operation: Operation) -> Next | None:

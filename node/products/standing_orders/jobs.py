@@ -201,8 +201,8 @@ class OrderRun:
         try:
             if view.store.remembered(notice_id) is not None:
                 return None
-            book = OrderStore(view)
-            state = book.state(stored, book.quote(stored)[2].fee_minor)
+            order_store = OrderStore(view)
+            state = order_store.state(stored, order_store.quote(stored)[2].fee_minor)
             event = orders.event_of(view, stored, pb.OCCASION_DUE_TOMORROW, state, day)
         except Exception as error:
             self._job.set_aside(f"the reminder of order {stored.number} of account {stored.account_number}", error)

@@ -32,12 +32,12 @@ class StandingOrdersServicer(ProductServicer, standing_orders_pb2_grpc.StandingO
     @leader_only
     async def QuoteStandingOrder(self, request: pb.QuoteStandingOrderRequest, context: Any) -> Response:
         await self._barrier()
-        view, book = self._view, OrderStore(self._view)
-        new = _drafted(book, view.parties.customer(request.terms.currency, request.msisdn), request.terms)
+        view, order_store = self._view, OrderStore(self._view)
+        new = _drafted(order_store, view.parties.customer(request.terms.currency, request.msisdn), request.terms)
         if isinstance(new, Response):
             return new
         new.hides_name = await self._hides_name(new.account_number, request.terms)
-        return _response(OK, book.shown(new))
+        return _response(OK, order_store.shown(new))
 
     async def _hides_name(self, account: int, terms: pb.Terms) -> bool:
         """Count the look-up of a person's name as a quote does, because an order can be cancelled without paying."""
@@ -74,21 +74,21 @@ class StandingOrdersServicer(ProductServicer, standing_orders_pb2_grpc.StandingO
         self, account: int, request_id: bytes, request: pb.CreateStandingOrderRequest, credentials: tuple[int, int],
         hides_name: bool, draft: Draft,
     ) -> Response:  # fmt: skip
-        book = OrderStore(self._view, draft)
-        if (earlier := book.created_by(request_id)) is not None:
+        order_store = OrderStore(self._view, draft)
+        if (earlier := order_store.created_by(request_id)) is not None:
             if not _is_same(earlier, request):
                 return _response(PaymentStatus.PAYMENT_ID_USED_FOR_ANOTHER_PAYMENT)
-            return _response(OK, book.shown(earlier))
-        new = _drafted(book, account, request.terms)
+            return _response(OK, order_store.shown(earlier))
+        new = _drafted(order_store, account, request.terms)
         if isinstance(new, Response):
             return new
         if digest_of(new, new.fee_max_minor) != request.quote_digest:
             return _response(PaymentStatus.PRICE_HAS_CHANGED)
         new.hides_name = hides_name
-        book.approve(new, new.fee_max_minor, credentials)
-        book.add(new, request_id)
-        book.remember(new, _id_by_phone(request))
-        return _response(OK, book.shown(new))
+        order_store.approve(new, new.fee_max_minor, credentials)
+        order_store.add(new, request_id)
+        order_store.remember(new, _id_by_phone(request))
+        return _response(OK, order_store.shown(new))
 
     @leader_only
     async def ChangeStandingOrder(self, request: pb.ChangeStandingOrderRequest, context: Any) -> Response:
@@ -123,51 +123,51 @@ class StandingOrdersServicer(ProductServicer, standing_orders_pb2_grpc.StandingO
     def _change(
         self, account: int, request: pb.ChangeStandingOrderRequest, credentials: tuple[int, int], draft: Draft
     ) -> Response | None:
-        book = OrderStore(self._view, draft)
-        stored = book.by_number(account, request.number)
+        order_store = OrderStore(self._view, draft)
+        stored = order_store.by_number(account, request.number)
         if stored is None:
             return _response(PaymentStatus.REQUEST_NOT_FOUND)
-        if book.is_over(stored):
+        if order_store.is_over(stored):
             is_done = request.state == pb.ORDER_STATE_CANCELLED
-            return _response(OK if is_done else PaymentStatus.REQUEST_EXPIRED, book.shown(stored))
+            return _response(OK if is_done else PaymentStatus.REQUEST_EXPIRED, order_store.shown(stored))
         if not draft.claim(orders.claim_of(stored)):
             return None
         is_request = stored.state == pb.ORDER_STATE_REQUESTED
         if request.state == pb.ORDER_STATE_ACTIVE:
             own_id = orders.id_of(stored, f"approval {request.request_id.hex()}").to_bytes(16, "big")
-            if book.created_by(own_id) is not None:  # A late retry must not undo a pause.
-                return _response(OK, book.shown(stored))
-            status, _, fee = book.quote(stored)
-            if status or book.shown_digest(stored, fee.fee_minor) != request.quote_digest:
+            if order_store.created_by(own_id) is not None:  # A late retry must not undo a pause.
+                return _response(OK, order_store.shown(stored))
+            status, _, fee = order_store.quote(stored)
+            if status or order_store.shown_digest(stored, fee.fee_minor) != request.quote_digest:
                 return _response(status or PaymentStatus.PRICE_HAS_CHANGED)
-            if is_request and book.is_full(account, request.currency):
+            if is_request and order_store.is_full(account, request.currency):
                 return _too_many()
-            book.approve(stored, fee.fee_minor, credentials)
-            book.remember(stored, own_id)
+            order_store.approve(stored, fee.fee_minor, credentials)
+            order_store.remember(stored, own_id)
         elif is_request and request.state == pb.ORDER_STATE_PAUSED:
             return _response(PaymentStatus.REQUEST_NOT_FOUND)
         else:
             stored.state = request.state
-        book.save(stored)
+        order_store.save(stored)
         if is_request:
             self._parts.operations.wake(stored.operation_id)
-        return _response(OK, book.shown(stored))
+        return _response(OK, order_store.shown(stored))
 
     async def ListStandingOrders(
         self, request: pb.ListStandingOrdersRequest, context: Any
     ) -> pb.ListStandingOrdersResponse:
         await self._barrier()
-        book, account = OrderStore(self._view), self._view.parties.customer(request.currency, request.msisdn)
-        return pb.ListStandingOrdersResponse(orders=map(book.shown, book.open_of(account)))
+        order_store, account = OrderStore(self._view), self._view.parties.customer(request.currency, request.msisdn)
+        return pb.ListStandingOrdersResponse(orders=map(order_store.shown, order_store.open_of(account)))
 
     async def GetAccountOrders(
         self, request: pb.GetAccountOrdersRequest, context: Any
     ) -> pb.ListStandingOrdersResponse:
         await self._barrier()
-        book, response = OrderStore(self._view), pb.ListStandingOrdersResponse()
-        for stored in book.of_account(request.account_number):
-            shown = book.shown(stored)
-            attempts = self._instalments(stored, book.today(stored.terms.currency))
+        order_store, response = OrderStore(self._view), pb.ListStandingOrdersResponse()
+        for stored in order_store.of_account(request.account_number):
+            shown = order_store.shown(stored)
+            attempts = self._instalments(stored, order_store.today(stored.terms.currency))
             shown.instalments.extend(islice(attempts, INSTALMENTS_LISTED_MAX))
             response.orders.append(shown)
         return response
@@ -193,13 +193,13 @@ class StandingOrdersServicer(ProductServicer, standing_orders_pb2_grpc.StandingO
         return pb.ListRunsResponse(runs=[one.value for one in versions])
 
 
-def _drafted(book: OrderStore, account: int, terms: pb.Terms) -> pb.StoredOrder | Response:
-    if problem := rules.schedule_problem(terms, book.today(terms.currency)):
+def _drafted(order_store: OrderStore, account: int, terms: pb.Terms) -> pb.StoredOrder | Response:
+    if problem := rules.schedule_problem(terms, order_store.today(terms.currency)):
         raise InvalidRequestError(f"terms.{problem}")
-    new = book.drafted(account, terms)
+    new = order_store.drafted(account, terms)
     if isinstance(new, PaymentStatus):
         return _response(new)
-    return _too_many() if book.is_full(account, terms.currency) else new
+    return _too_many() if order_store.is_full(account, terms.currency) else new
 
 
 def _id_by_phone(request: pb.CreateStandingOrderRequest) -> bytes:

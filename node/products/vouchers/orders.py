@@ -195,7 +195,7 @@ def _order(
     )
     out = Leg(order.payer_account, payee, order.amount_minor, TransferCode.PRINCIPAL, order.ledger)
     ends = view.history.ending_legs(voucher, b"redeemed", TransferFlag.POST, TransferCode.VOUCHER_END)
-    order = replace(order, posting=Posting([*ends, out], is_covered=True), signing=Signing(alone_on=id_of(voucher)))
+    order = replace(order, posting=Posting([*ends, out], is_covered=True), signing=Signing(claim=id_of(voucher)))
     sender, recipient = int(record["payer_account"]), reference_text(voucher)
     if (
         # A frozen sender's vouchers cannot be redeemed. Their money stays reserved or returns to the sender.

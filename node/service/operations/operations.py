@@ -52,18 +52,18 @@ class Operations:
     ) -> None:
         self.kinds: dict[str, OrderKind] = {}  # by the name of their field in Order
         self._lifecycle = Lifecycle(self.kinds)
-        self.rounds = OperationWriter(view, self._lifecycle, claims, admission, barrier, guard)
+        self.writer = OperationWriter(view, self._lifecycle, claims, admission, barrier, guard)
         self._view, self._store, self._keys = view, view.store, keys
         self._key_ring, self._ids = view.key_ring, OperationIds(view.store)
         claims.on_decided = lambda number: self.wake(number.to_bytes(stored.ID_BYTES, "big"))
 
     def wake(self, operation_id: bytes) -> None:
         """Schedule the operation to be advanced, because something that it awaits may have happened."""
-        self.rounds.agenda.wake(operation_id)
+        self.writer.schedule.wake(operation_id)
 
     async def write(self, change: Callable[[OperationBatch], T]) -> T:
         """Run a change in the next batch. Return its result, or raise its error, once the batch is logged."""
-        (result,) = await self.rounds.write_all([change])
+        (result,) = await self.writer.write_all([change])
         if isinstance(result, Exception):
             raise result
         return result
@@ -99,7 +99,7 @@ class Operations:
                 changes.append(partial(self._submit, key, answer, submission, is_keyed, unread))
             except RefusedError as error:
                 changes.append(partial(_refuse, error))
-        return [self._answer(result) for result in await self.rounds.write_all(changes)]
+        return [self._answer(result) for result in await self.writer.write_all(changes)]
 
     async def _store_slice(self, key: Key, submission: Submission) -> Callable[[OperationBatch], tuple[Key, Answer]]:
         if not submission.is_content_whole or submission.HasField("order"):
@@ -182,7 +182,7 @@ class Operations:
             raise RefusedError(
                 common.REASON_TOO_LARGE, "order", f"must be at most {limits.OPERATION_BYTES_MAX} bytes in total"
             )
-        if self.rounds.agenda.backlog.get(key.business, 0) >= limits.BACKLOG_MAX:
+        if self.writer.schedule.backlog.get(key.business, 0) >= limits.BACKLOG_MAX:
             sentence = "this business has too many queued payments; nothing was applied, so try again"
             raise RefusedError(common.REASON_RATE_LIMITED, "order", sentence, retry_after_s=1)
         self._lifecycle.create(draft, key, new, keeps_refusals=submission.keeps_refusals)
@@ -190,7 +190,7 @@ class Operations:
 
     async def decide(self, request: DecideOperationRequest, operator: str = "") -> Answer:
         """Approve, reject or cancel an operation. `operator` is a certificate's name, which replaces the credential."""
-        (result,) = await self.rounds.write_all([partial(self._decide, request, operator)])
+        (result,) = await self.writer.write_all([partial(self._decide, request, operator)])
         return self._answer(result)
 
     def _decide(
@@ -211,7 +211,7 @@ class Operations:
         approvals.check_person(self._keys, operation, decision, person, key)
         if operation.decision == decision:
             return Answer(operation=operation, duplicate=True)
-        if not stored.is_final(operation) and not self.rounds.is_busy(draft, operation.operation_id):
+        if not stored.is_final(operation) and not self.writer.is_busy(draft, operation.operation_id):
             self._lifecycle.advance(draft, operation)  # It may just have been paid, or have expired.
             if not stored.is_final(operation):
                 self._lifecycle.decide(draft, operation, decision, person)

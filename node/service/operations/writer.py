@@ -157,7 +157,7 @@ class OperationWriter(Writer[OperationBatch]):
         super().__init__(admission, term=0)  # the term for which the schedule was loaded, or 0
         self._view, self._lifecycle, self._claims = view, lifecycle, claims
         self._barrier, self._guard = barrier, guard
-        self.agenda = OperationSchedule(self._start, self._report)
+        self.schedule = OperationSchedule(self._start, self._report)
         self._open = OpenOperations()
         self._polled_ns = view.time_ns()
         self._task: asyncio.Task[None] | None = None
@@ -179,7 +179,7 @@ class OperationWriter(Writer[OperationBatch]):
 
     def is_busy(self, draft: OperationBatch, operation_id: bytes) -> bool:
         """Return whether the operation's work or payment is in progress. Either one wakes it when it ends."""
-        return operation_id in self.agenda.working or draft.is_claimed_by_another(stored.number_of(operation_id))
+        return operation_id in self.schedule.working or draft.is_claimed_by_another(stored.number_of(operation_id))
 
     async def run(self) -> None:
         try:
@@ -190,15 +190,15 @@ class OperationWriter(Writer[OperationBatch]):
                 self._task.cancel()
 
     async def poll(self) -> None:
-        self.agenda.check_conditions()
+        self.schedule.check_conditions()
         self._polled_ns = self._view.time_ns()
-        if self._admission.ready_term != self._term or self.agenda.has_due(self._polled_ns):
+        if self._admission.ready_term != self._term or self.schedule.has_due(self._polled_ns):
             self._start()
 
     async def settle(self) -> None:
         """Check for due operations, and wait until all work that is possible now has finished."""
         await self.poll()
-        while tasks := [*self.agenda.working.values(), *filter(None, [self._task])]:
+        while tasks := [*self.schedule.working.values(), *filter(None, [self._task])]:
             await asyncio.wait(tasks)
 
     def _start(self) -> None:
@@ -222,14 +222,14 @@ class OperationWriter(Writer[OperationBatch]):
     async def _has_batch(self) -> bool:
         """Wait for a caller if one is expected, and return whether there is anything to write."""
         is_expected = not self._calls and asyncio.get_running_loop().time() < self._linger_until_s
-        if is_expected and 0 < len(self.agenda.woken) < ROUND_CHANGES_MAX:
+        if is_expected and 0 < len(self.schedule.woken) < ROUND_CHANGES_MAX:
             self._has_caller.clear()
             with suppress(TimeoutError):
                 async with asyncio.timeout_at(self._linger_until_s):
                     await self._has_caller.wait()
         await self._load_schedule()
         # Operations that fall due between two polls join a batch, but do not start one.
-        return bool(self._calls) or self.agenda.has_due(self._polled_ns)
+        return bool(self._calls) or self.schedule.has_due(self._polled_ns)
 
     async def _load_schedule(self) -> None:
         while not self._term or self._term != self._admission.ready_term:
@@ -238,12 +238,12 @@ class OperationWriter(Writer[OperationBatch]):
             term = self._admission.ready_term
             found, at_once = await asyncio.to_thread(OpenOperations.load, self._view.store), Next(time_ns=1)
             async for operation_id in paced(found):
-                self.agenda.plan(operation_id, "", at_once)
+                self.schedule.plan(operation_id, "", at_once)
             self._term, self._open = term, found
 
     def _forget(self) -> None:
-        self.agenda.close()
-        self._term, self._open, self.agenda = 0, OpenOperations(), OperationSchedule(self._start, self._report)
+        self.schedule.close()
+        self._term, self._open, self.schedule = 0, OpenOperations(), OperationSchedule(self._start, self._report)
 
     async def _write_batch(self, draft: OperationBatch) -> None:
         try:
@@ -255,20 +255,23 @@ class OperationWriter(Writer[OperationBatch]):
             await self._commit(draft, calls)
         except NotAppliedError:
             for operation_id in draft.steps:
-                self.agenda.retry(operation_id)
+                self.schedule.retry(operation_id)
             raise
         finally:
             draft.release_claims()
         if page is not None:
             self._open.apply(page)
         for operation_id, (business, step) in draft.steps.items():
-            self.agenda.plan(operation_id, business, step)
+            self.schedule.plan(operation_id, business, step)
         self._complete(calls)
 
     def _advance_due(self, draft: OperationBatch) -> None:
-        draft.woken = [one for one in islice(self.agenda.woken, ROUND_CHANGES_MAX) if one in self._open]
+        draft.woken = [one for one in islice(self.schedule.woken, ROUND_CHANGES_MAX) if one in self._open]
         for _ in range(ROUND_CHANGES_MAX):
-            if draft.size_bytes >= ROUND_BYTES_MAX // 2 or (operation_id := self.agenda.take_due(draft.now_ns)) is None:
+            if (
+                draft.size_bytes >= ROUND_BYTES_MAX // 2
+                or (operation_id := self.schedule.take_due(draft.now_ns)) is None
+            ):
                 return
             if operation_id not in self._open or self.is_busy(draft, operation_id):
                 continue

@@ -63,7 +63,7 @@ class Signing(Struct, frozen=True, gc=False):
     if_right: raft_pb2.Command | None = None  # It is logged if the PIN is right.
     if_wrong: raft_pb2.Command | None = None  # It is logged for a wrong PIN, which then does not count for the account.
     ignores_block: bool = False  # The PIN of a blocked account is compared, unless wrong PINs have locked it too.
-    alone_on: int = 0  # A claim: no other order with this number is queued at the same time.
+    claim: int = 0  # No other order with this number is queued at the same time.
     question: Question = Question.NONE
     answer: Answer = Answer.NONE  # It replaces the PIN, which was right when the challenge was asked.
     is_authorised: bool = False  # An API key or a customer's consent replaces the PIN and any challenge.

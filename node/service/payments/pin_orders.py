@@ -99,7 +99,7 @@ def from_other_phone(view: LedgerView, order: Order, caller: str) -> Order:
     note = raft_pb2.NoteWrongSecret(payment_id=order.signer_account.to_bytes(16, "big"), number=number)
     command = raft_pb2.Command(request_id=ids[number], note_wrong_secret=note)
     # The claim stops two concurrent attempts by this caller from sharing one attempt number.
-    return replace(order, signing=replace(order.signing, if_wrong=command, alone_on=derived_id(0, f"caller {caller}")))
+    return replace(order, signing=replace(order.signing, if_wrong=command, claim=derived_id(0, f"caller {caller}")))
 
 
 def callers_tries_left(view: LedgerView, ledger: int, caller: str) -> int:

@@ -196,7 +196,7 @@ class PaymentPipeline:
             else:
                 self._queue.add(QueuedPayment(
                     order.payment_id, order.signer_account, [(call, index)], self._term, order, pin=pin,
-                    repeat_key=self._view.repeats.key_of(order), claim=order.signing.alone_on,
+                    repeat_key=self._view.repeats.key_of(order), claim=order.signing.claim,
                 ))  # fmt: skip
                 self._pacer.wake()
         except ServiceError as error:
@@ -265,7 +265,7 @@ class PaymentPipeline:
                 if fast.tables[fast.rows.item(row, TABLE)].terms.payer_kinds and fast.requests[row].refuse_repeat:
                     payment.repeat_key = payers[row], fast.rows.item(row, PAYEE), fast.rows.item(row, AMOUNT)
                 if row in fast.orders:
-                    payment.claim = fast.orders[row].signing.alone_on
+                    payment.claim = fast.orders[row].signing.claim
                 if queue.add_if_free(payment):
                     batch.append(payment)
                     continue

@@ -97,19 +97,19 @@ class LedgerReader:
     def generation(self) -> Generation:
         return max(self._generations) if self._generations else _FIRST_GENERATION
 
-    def left_out_by(self, position: int) -> Generation | None:
+    def restore_that_lost(self, position: int) -> Generation | None:
         """Return the restore that skipped this position, or None."""
         return next((one for one in self._generations if one.behind < position < one.position), None)
 
     def stored_from(self, position: int) -> int:
         """Return this position, or the next existing one if a restore skipped it."""
-        left_out_by = self.left_out_by(position) if self._generations else None
-        return left_out_by.position if left_out_by is not None else position
+        restore = self.restore_that_lost(position) if self._generations else None
+        return restore.position if restore is not None else position
 
     def stored_up_to(self, position: int) -> int:
         """Return this position, or the previous existing one if a restore skipped it."""
-        left_out_by = self.left_out_by(position) if self._generations else None
-        return left_out_by.behind if left_out_by is not None else position
+        restore = self.restore_that_lost(position) if self._generations else None
+        return restore.behind if restore is not None else position
 
     def _memtables(self) -> tuple[Memtable, ...]:
         # Read the active memtable first. Meanwhile it can only become the flushing one, whose data is on disk before it

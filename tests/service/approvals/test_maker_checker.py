@@ -247,7 +247,7 @@ class Bank(Desk):
         write_for(Actor(*who.split("/"), "Decide", reason))
         await self._answer(who, approve=approve)
         write_for(None)
-        await self.business.operations.rounds.settle()
+        await self.business.operations.writer.settle()
         await self.business.parts.shared(OutgoingEngine).poll()
 
     async def _answer(self, who: str, *, approve: bool) -> None:

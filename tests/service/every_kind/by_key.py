@@ -62,7 +62,7 @@ class KeyHolders:
         was_immediate, node.immediate = node.immediate, True
         (answer,) = await operations.submit_all([submission])
         node.immediate = was_immediate
-        await operations.rounds.settle()
+        await operations.writer.settle()
         operation = stored.read(node.store, answer.operation.operation_id)
         assert operation is not None, answer
         return operation
@@ -80,7 +80,7 @@ class KeyHolders:
         approval = await self.business.servicers[add_ConsentsServiceServicer_to_server].ApproveConsent(
             request, Context("edge")
         )
-        await self.business.operations.rounds.settle()
+        await self.business.operations.writer.settle()
         if approval.status:
             return {}
         return {"code": approval.code} if approval.code else {"consent_id": consent.consent_id}

@@ -15,6 +15,6 @@ from tests.service.town import KES
 async def shop(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Shop]:
     made = Shop(tmp_path, getattr(request, "param", KES))
     yield made
-    await made.business.operations.rounds.settle()
+    await made.business.operations.writer.settle()
     made.node.assert_balanced()
     made.store.close()

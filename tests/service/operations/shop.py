@@ -148,7 +148,7 @@ class Shop:
         """As it is once the leader has done what it can."""
         if seconds:
             self.town.pass_time(self.leader, seconds)
-        await self.business.operations.rounds.settle()
+        await self.business.operations.writer.settle()
         found = stored.read(self.store, operation.operation_id)
         assert found is not None
         return found

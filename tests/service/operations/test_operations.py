@@ -82,7 +82,7 @@ async def test_a_full_call_may_need_several_log_entries(shop: Shop) -> None:
 
 
 async def test_changes_beyond_the_queue_are_refused(shop: Shop) -> None:
-    write_all = shop.business.operations.rounds.write_all
+    write_all = shop.business.operations.writer.write_all
     full, more = await asyncio.gather(
         write_all([bool] * limits.QUEUED_CHANGES_MAX), write_all([bool]), return_exceptions=True
     )
@@ -93,7 +93,7 @@ async def test_a_backlog_slows_its_own_business_alone(shop: Shop) -> None:
     order, backlog = pay(shop.till, shop.friend), limits.BACKLOG_MAX
     await shop.run(order)
     for waiting, expected in ((backlog - 1, "pending"), (backlog, "rate_limited")):
-        shop.business.operations.rounds.agenda.backlog["duka"] = waiting
+        shop.business.operations.writer.schedule.backlog["duka"] = waiting
         assert ending(await shop.submit(order)) == expected
         assert ending(await shop.run(NOTICE, credential=shop.rivals_key)) == "completed"
 
@@ -118,4 +118,4 @@ async def test_a_repeat_is_known_after_the_pin_key_was_replaced(shop: Shop, monk
 async def test_one_change_more_than_a_round_takes_goes_into_the_next(shop: Shop) -> None:
     for above in (0, 1):
         changes = [lambda draft: draft] * (limits.ROUND_CHANGES_MAX + above)
-        assert len({*await shop.business.operations.rounds.write_all(changes)}) == 1 + above
+        assert len({*await shop.business.operations.writer.write_all(changes)}) == 1 + above

@@ -97,7 +97,7 @@ class World:
         for days in (0, 4, 4, 4, 4):
             self.shop.town.pass_time(self.leading.shop.leader, days * 86_400)
             for member in self.members:
-                await member.shop.business.operations.rounds.settle()
+                await member.shop.business.operations.writer.settle()
 
     def _start(self, call: Coroutine[Any, Any, Any]) -> None:
         async def calling() -> None:
@@ -147,7 +147,7 @@ class World:
         self.shop.town.now_ns += 10**9
         for member in self.members:
             member.shop.leader.now_ns = self.shop.town.now_ns
-        self._start(self.rng.choice(self.members).shop.business.operations.rounds.poll())
+        self._start(self.rng.choice(self.members).shop.business.operations.writer.poll())
 
     def check(self) -> Counter[str]:
         shop, operations, gains = self.shop, self.operations(), Counter[int]()
@@ -233,7 +233,7 @@ async def test_what_another_leader_has_refused_is_not_paid_from_an_old_queue(tmp
 
     world.term, world.leading, shop.node.immediate = 2, second, False
     shop.town.fund([(shop.paybill.account, -1_000_000)])
-    await second.shop.business.operations.rounds.poll()
+    await second.shop.business.operations.writer.poll()
     await shop.node.until_waiting()
     shop.node.lose_next(but_apply=True)  # the refusal is in the log, and the operation's end is not
 

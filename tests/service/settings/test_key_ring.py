@@ -68,7 +68,7 @@ async def counter(tmp_path: Path) -> AsyncIterator[Counter]:
 async def shop(tmp_path: Path) -> AsyncIterator[Shop]:
     made = Shop(tmp_path / "shop")
     yield made
-    await made.business.operations.rounds.settle()
+    await made.business.operations.writer.settle()
     made.store.close()
 
 

@@ -104,7 +104,7 @@ class OutgoingEngine:
             if not self._job.is_paused():
                 await self._review_overdue()
             await self._book()
-            await self._doubt(self._search.step())
+            await self._schedule_rechecks(self._search.step())
         except ServiceError as error:
             _log.warning("outgoing payments could not be updated, and will be retried: %s", type(error).__name__)
 
@@ -123,12 +123,12 @@ class OutgoingEngine:
                 self._has_read_follow_ups, self._unread = False, []
             try:
                 if term:
-                    await self._read_news()
+                    await self._read_new_entries()
             except Exception:
                 self._term = 0  # Payments may have been skipped, so the next call starts again.
                 raise
 
-    async def _read_news(self) -> None:
+    async def _read_new_entries(self) -> None:
         """Add pending payments to the schedule in slices, because a new leader may find a long backlog."""
         news: list[_Pending] = [*await self._follower.poll()]
         if not self._has_read_follow_ups:  # After the follower has started, so that it sees any later decision.
@@ -476,15 +476,15 @@ class OutgoingEngine:
                     doubted.append(payment)
             elif reference and one.denies_delivery:
                 self._search.want(one.partner, reference)
-        await self._doubt(doubted)
+        await self._schedule_rechecks(doubted)
         return count
 
-    async def _doubt(self, payments: Sequence[Outgoing]) -> None:
+    async def _schedule_rechecks(self, payments: Sequence[Outgoing]) -> None:
         """Request queries that outlast this leader and an outage of the partner. Raises a ServiceError."""
         now_ns = self._view.time_ns()
         for payment in payments:
             self.schedule.request_query(self._standing(payment), now_ns, now_ns + outgoing.DOUBT_NS)
-        await self._write(_CONNECTOR, payments, outgoing.keep_doubt)
+        await self._write(_CONNECTOR, payments, outgoing.store_recheck)
 
     def _sent_payment(self, partner: str, raw_id: bytes) -> Outgoing | None:
         """Return the payment if this partner may have received it."""

@@ -378,7 +378,7 @@ def is_doubted(progress: Progress, *, denies_delivery: bool) -> bool:
     return progress.state in (opposite, OutgoingState.NEEDS_REVIEW)
 
 
-def keep_doubt(transaction: Transaction, payment: Outgoing) -> None:
+def store_recheck(transaction: Transaction, payment: Outgoing) -> None:
     """Write at most one record a day for a payment, because anybody can forge a callback."""
     link = PaymentLink(payment_id=f"{payment.payment_id:032x}")
     transaction.put_if_changed(DOUBTED, f"{_utc_day(transaction.now_ns)}/{link.payment_id}", link)

@@ -201,7 +201,7 @@ async def businesses(bank: Watched) -> None:
     await bank.write("PutBusinessAccount", business="wakala", account=account)
     key = {"key_id": "wakala-1", "business": "wakala", "holder": "asha", "rights": [keys_pb2.RIGHT_READ]}
     await bank.write("PutKey", key=key | {"accounts": [account]}, secret="s" * 40)
-    own, rounds = put_key(bank.node, "duka", [bank.shop.account]), bank.business.operations.rounds
+    own, rounds = put_key(bank.node, "duka", [bank.shop.account]), bank.business.operations.writer
     phone = {"msisdn": bank.me.phone, "currency": "KES"}
 
     def submission(order: operations_pb2.Order) -> dict[str, Any]:

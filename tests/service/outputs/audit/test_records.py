@@ -130,7 +130,7 @@ async def test_background_work_that_a_persons_call_starts_is_not_attributed(bank
         bank.call("SubmitOperations", "api/edge", submissions=[order | {"idempotency_key": "2"}]),
         bank.call("SubmitOperations", AMINA, submissions=[{"credential": {"secret": "wrong"}}]),
     )
-    await bank.business.operations.rounds.settle()
+    await bank.business.operations.writer.settle()
     assert bank.gained_minor(bank.me) == 30_000
     assert [one.person for one in await bank.listed()] == ["duka"]
 

@@ -65,7 +65,7 @@ async def collect(twin, monkeypatch):
             for at, order in enumerate(orders)
         ])  # fmt: skip
         asked += [one.operation for one in answers if one.operation.request_number]
-        await operations.rounds.settle()
+        await operations.writer.settle()
         requests = []
         for one in rng.choices(asked[-35:], k=35):
             fields = rng.choice([
@@ -79,7 +79,7 @@ async def collect(twin, monkeypatch):
             replies = await twin.pipeline.answer_all(requests)
             twin.ways.update(column=sum(isinstance(one, bytes) for one in replies))
             responses.append(response_of(replies))
-            await operations.rounds.settle()
+            await operations.writer.settle()
     log = twin.log()[first:]
     node.store.close()
     return responses, log

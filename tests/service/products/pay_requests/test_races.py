@@ -126,7 +126,7 @@ async def test_decline_after_a_proposed_approval_returns_already_paid(shop, due)
 async def test_request_is_not_reported_as_expired_while_a_timely_approval_is_in_flight(shop, due):
     async with due.being_scored() as approval:
         shop.town.pass_time(shop.leader, EXPIRE_S_DEFAULT)
-        await shop.business.operations.rounds.settle()
+        await shop.business.operations.writer.settle()
         calls = [await started(call()) for call in (due.get, due.decline, due.get if due.operation else due.ask)]
     assert {one.state for one in await asyncio.gather(*calls)} == {pb.PAY_REQUEST_STATE_PAID}
     await due.check(approval, is_paid=True)
