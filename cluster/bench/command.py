@@ -47,7 +47,7 @@ class _Peer(click.ParamType[tuple[str, Path | None]]):
     "--only", multiple=True, help="Run only workloads whose name contains this text, such as 'payments'. Repeatable."
 )
 @click.option(
-    "--seconds", type=click.FloatRange(0.2, 600), default=3.0, show_default=True, help="The length of one repeat."
+    "--seconds", type=click.FloatRange(0.2, 3600), default=3.0, show_default=True, help="The length of one repeat."
 )
 @click.option(
     "--repeats", type=click.IntRange(1, 50), default=3, show_default=True, help="The repeats of each workload."
