@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from typing import Generic, TypeVar
 
 from kibubu_client.attempts import ATTEMPT_S_MIN
-from kibubu_client.errors import NotAppliedError
+from kibubu_client.errors import NotAppliedError, UnknownOutcomeError
 from kibubu_client.reasons import METADATA
 
 Ask = TypeVar("Ask")
@@ -98,6 +98,8 @@ class Batcher(Generic[Ask, Answer]):
         asks, _, _, futures = zip(*batch, strict=True)
         try:
             answers = await self._send(list(asks))
+            if len(answers) != len(asks):
+                raise UnknownOutcomeError(f"{len(asks)} requests got {len(answers)} responses; retry with the same ID")
         except Exception as error:
             for future in futures:
                 if not future.done():

@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from kibubu_client import business
+from kibubu_client import UnknownOutcomeError, business
 from kibubu_client.batching import Batcher
 
 
@@ -169,3 +169,11 @@ async def test_submissions_are_paced_by_the_last_round_trip(monkeypatch, took_s,
     client = Mock(_call=AsyncMock(return_value=Mock(answers=[])))
     await business.BusinessCalls._send_submissions(client, [], 10)
     client._submissions.pace.assert_called_once_with(interval_s)
+
+
+@pytest.mark.parametrize("answers", [["a"], ["a", "b", "c"]])
+async def test_wrong_number_of_responses_fails_every_caller(answers) -> None:
+    joined = batcher(AsyncMock(return_value=answers))
+    futures = [joined.submit(ask) for ask in (1, 2)]
+    await turns()
+    assert [type(one.exception()) for one in futures] == [UnknownOutcomeError] * 2
