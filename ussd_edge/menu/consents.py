@@ -82,30 +82,30 @@ def _day(iso_date: str) -> str:
 JOURNEYS = (journeys.ALLOW_A_BUSINESS, journeys.END_A_CONSENT)
 
 
-def view(at: MenuState) -> Asking[View]:
+def view(state: MenuState) -> Asking[View]:
     answer = yield AskConsents()
     if answer.status != "ok":
-        return last_view(at.words(texts.BUSY_READING), answer.status)
-    is_ending = at.place.node is journeys.END_A_CONSENT
-    offered = _offered(at, answer)
-    if at.place.given:
-        chosen = next((one for one in offered if one.number == int(at.place.given[0])), None)
+        return last_view(state.words(texts.BUSY_READING), answer.status)
+    is_ending = state.place.node is journeys.END_A_CONSENT
+    offered = _offered(state, answer)
+    if state.place.given:
+        chosen = next((one for one in offered if one.number == int(state.place.given[0])), None)
         if chosen is None:
-            return last_view(at.words(N_("There is no such request.")), "request_not_found")
-        return _question(at, chosen, is_ending=is_ending)
+            return last_view(state.words(N_("There is no such request.")), "request_not_found")
+        return _question(state, chosen, is_ending=is_ending)
     if offered:
-        return at.view(*(_line(at, one) for one in offered), prompt=at.words(at.place.field.prompt))
+        return state.view(*(_line(state, one) for one in offered), prompt=state.words(state.place.field.prompt))
     nothing = N_("No business has your permission.") if is_ending else N_("No business has requested permission.")
-    return (yield from menus.barred(at)) or last_view(at.words(nothing), "ok")
+    return (yield from menus.barred(state)) or last_view(state.words(nothing), "ok")
 
 
-def numbers(at: MenuState) -> Asking[list[int]]:
-    return [one.number for one in _offered(at, (yield AskConsents()))]
+def numbers(state: MenuState) -> Asking[list[int]]:
+    return [one.number for one in _offered(state, (yield AskConsents()))]
 
 
-def _offered(at: MenuState, answer: Answer) -> list[PhoneConsent]:
+def _offered(state: MenuState, answer: Answer) -> list[PhoneConsent]:
     # An approved code stays listed, so that a customer whose session dropped can see it again with the PIN.
-    is_ending = at.place.node is journeys.END_A_CONSENT
+    is_ending = state.place.node is journeys.END_A_CONSENT
     return [one for one in answer.consents if is_ending or _is_pending(one) or one.kind == CONSENT_KIND_CODE]
 
 
@@ -113,33 +113,35 @@ def _is_pending(consent: PhoneConsent) -> bool:
     return consent.state == CONSENT_STATE_WAITING
 
 
-def _line(at: MenuState, consent: PhoneConsent) -> str:
-    name = at.words.name(consent.business_name, consent.business_number, LISTED_NAME_SEPTETS_MAX)
-    amount = at.words.currency.plain(consent.terms.amount_max_minor) if consent.terms.amount_max_minor else ""
-    state = at.words(N_("(new)")) if _is_pending(consent) else ""
-    return " ".join(filter(None, (f"{consent.number}:", name, amount, state)))
+def _line(state: MenuState, consent: PhoneConsent) -> str:
+    name = state.words.name(consent.business_name, consent.business_number, LISTED_NAME_SEPTETS_MAX)
+    amount = state.words.currency.plain(consent.terms.amount_max_minor) if consent.terms.amount_max_minor else ""
+    label = state.words(N_("(new)")) if _is_pending(consent) else ""
+    return " ".join(filter(None, (f"{consent.number}:", name, amount, label)))
 
 
-def _question(at: MenuState, consent: PhoneConsent, *, is_ending: bool) -> View:
+def _question(state: MenuState, consent: PhoneConsent, *, is_ending: bool) -> View:
     """Return the confirmation screen. The prompt is on the last page only, so that the terms are read before it."""
-    words, prompt = at.words, at.words(at.place.field.prompt)
-    if at.tries_left is not None:
-        return at.view(words.wrong_pin(at.tries_left), prompt, outcome="pin_wrong")
+    words, prompt = state.words, state.words(state.place.field.prompt)
+    if state.tries_left is not None:
+        return state.view(words.wrong_pin(state.tries_left), prompt, outcome="pin_wrong")
     question = N_("Allow it?")
     if is_ending:
         question = N_("Decline it?") if _is_pending(consent) else N_("Cancel it?")
-    return at.view(consent_terms(words, consent), words(question), prompt)
+    return state.view(consent_terms(words, consent), words(question), prompt)
 
 
-def approve(at: MenuState, pin: str) -> Asking[Mark]:
-    answer = yield AskApproveConsent(int(at.place.given[0]), pin, at.step)
+def approve(state: MenuState, pin: str) -> Asking[Mark]:
+    answer = yield AskApproveConsent(int(state.place.given[0]), pin, state.step)
     if answer.status != "ok":
-        return at.failed(answer)
+        return state.failed(answer)
     if answer.secret:
-        return at.end(N_("Your code is {code}. It is like cash: show it only where you pay."), code=answer.secret)
-    return at.done(N_("Permission given. You can cancel it under {permission_menu}."))
+        return state.end(N_("Your code is {code}. It is like cash: show it only where you pay."), code=answer.secret)
+    return state.done(N_("Permission given. You can cancel it under {permission_menu}."))
 
 
-def end(at: MenuState, _: str) -> Asking[Mark]:
-    answer = yield AskEndConsent(int(at.place.given[0]))
-    return at.end(N_("Done. The business has no such permission now.")) if answer.status == "ok" else at.failed(answer)
+def end(state: MenuState, _: str) -> Asking[Mark]:
+    answer = yield AskEndConsent(int(state.place.given[0]))
+    if answer.status != "ok":
+        return state.failed(answer)
+    return state.end(N_("Done. The business has no such permission now."))

@@ -36,75 +36,76 @@ _CORRECTABLE = {
 _REASONS = {"too_many_reports": N_("You have made too many reports."), "not_applied": texts.BUSY_READING}
 
 
-def view(at: MenuState) -> Asking[View]:
-    words, field = at.words, at.place.field
-    if at.place.node in menus.unavailable_items((yield AskRails()).rails):
+def view(state: MenuState) -> Asking[View]:
+    words, field = state.words, state.place.field
+    if state.place.node in menus.unavailable_items((yield AskRails()).rails):
         return last_view(refused(words, Answer("tariff_missing")), "tariff_missing")
-    if at.place.is_last:
-        return (yield from _confirmation(at))
+    if state.place.is_last:
+        return (yield from _confirmation(state))
     if field is fields.FRAUD_PERIOD:
-        return at.view(words(field.prompt), *(f"{key} {words(period)}" for key, period in _PERIODS.items()))
+        return state.view(words(field.prompt), *(f"{key} {words(period)}" for key, period in _PERIODS.items()))
     if field is fields.VICTIM and not (yield AskProfile()).profile.has_account:
-        return at.asking(field, at.notice)
-    usual = words.number(at.phone.number) if field is fields.VICTIM else words(_LAST_PAYMENT)
-    return at.view(words.say(OR_CHOOSE, prompt=words(field.prompt)), f"{fields.USUAL} {usual}")
+        return state.asking(field, state.notice)
+    usual = words.number(state.phone.number) if field is fields.VICTIM else words(_LAST_PAYMENT)
+    return state.view(words.say(OR_CHOOSE, prompt=words(field.prompt)), f"{fields.USUAL} {usual}")
 
 
-def choose_own_number(at: MenuState) -> Asking[Mark]:
+def choose_own_number(state: MenuState) -> Asking[Mark]:
     """Accept the key for the calling phone only if that phone has an account. Otherwise the screen did not offer it."""
     if (yield AskProfile()).profile.has_account:
-        return InputResult(accepted=(*at.accepted, fields.USUAL))
-    return InputResult(at.words.complaint(fields.VICTIM.complaint), at.accepted)
+        return InputResult(accepted=(*state.accepted, fields.USUAL))
+    return InputResult(state.words.complaint(fields.VICTIM.complaint), state.accepted)
 
 
-def after_block(at: MenuState) -> Asking[str]:
+def after_block(state: MenuState) -> Asking[str]:
     """Return the line that leads from a block to a report, because a block alone recovers nothing."""
     if journeys.REPORT_FRAUD in menus.unavailable_items((yield AskRails()).rails):
         return ""
-    key = at.words.layout.keyed(at.words.layout.home)[journeys.REPORT_FRAUD]
-    return at.words.say(N_("Money missing? Dial again and enter {key}."), key=key)
+    key = state.words.layout.keyed(state.words.layout.home)[journeys.REPORT_FRAUD]
+    return state.words.say(N_("Money missing? Dial again and enter {key}."), key=key)
 
 
-def _confirmation(at: MenuState) -> Asking[View]:
-    words, which = at.words, at.place.given[1]
-    names = _PERIODS if at.place.node is journeys.REPORT_TAKEOVER else {fields.USUAL: _LAST_PAYMENT}
+def _confirmation(state: MenuState) -> Asking[View]:
+    words, which = state.words, state.place.given[1]
+    names = _PERIODS if state.place.node is journeys.REPORT_TAKEOVER else {fields.USUAL: _LAST_PAYMENT}
     what = words(names[which]) if which in names else which
-    question = "" if at.notice else words.say(N_("Report: {what}?"), what=what)
-    if at.tries_left is not None:
-        question = words.wrong_pin(at.tries_left)
-    if not (yield from _blocks(at)):
-        return at.view(question, words(texts.PIN))
+    question = "" if state.notice else words.say(N_("Report: {what}?"), what=what)
+    if state.tries_left is not None:
+        question = words.wrong_pin(state.tries_left)
+    if not (yield from _blocks(state)):
+        return state.view(question, words(texts.PIN))
     warning = N_("This blocks {number} until customer care unblocks it.")
-    return at.view(question, words.say(warning, number=words.number(_victim(at))), words(at.place.field.prompt))
+    victim = words.number(_victim(state))
+    return state.view(question, words.say(warning, number=victim), words(state.place.field.prompt))
 
 
-def _victim(at: MenuState) -> str:
-    typed = at.place.given[0]
-    return at.phone.number if typed == fields.USUAL else phones.normalised(typed, at.words.currency.letters)
+def _victim(state: MenuState) -> str:
+    typed = state.place.given[0]
+    return state.phone.number if typed == fields.USUAL else phones.normalised(typed, state.words.currency.letters)
 
 
-def _blocks(at: MenuState) -> Asking[bool]:
+def _blocks(state: MenuState) -> Asking[bool]:
     """Return whether the report will block the account. Only a scam report with the own phone and PIN does not."""
-    if at.place.node is journeys.REPORT_TAKEOVER or _victim(at) != at.phone.number:
+    if state.place.node is journeys.REPORT_TAKEOVER or _victim(state) != state.phone.number:
         return True
     return (yield AskProfile()).profile.is_pin_locked
 
 
-def report(at: MenuState, proof: str) -> Asking[Mark]:
-    words, which = at.words, at.place.given[1]
+def report(state: MenuState, proof: str) -> Asking[Mark]:
+    words, which = state.words, state.place.given[1]
     is_pin = fields.PIN.accepts(proof, words.currency)
-    if not is_pin and not (yield from _blocks(at)):  # an ID number would block without the screen's warning
-        return InputResult(words(texts.NOT_A_PIN), at.accepted)
-    since_s = _PERIODS_H[which] * 3_600 if at.place.node is journeys.REPORT_TAKEOVER else 0
+    if not is_pin and not (yield from _blocks(state)):  # an ID number would block without the screen's warning
+        return InputResult(words(texts.NOT_A_PIN), state.accepted)
+    since_s = _PERIODS_H[which] * 3_600 if state.place.node is journeys.REPORT_TAKEOVER else 0
     payee = "" if since_s or which == fields.USUAL else which
-    answer = yield AskReportFraud(_victim(at), proof, is_pin, at.step, since_s, payee)
+    answer = yield AskReportFraud(_victim(state), proof, is_pin, state.step, since_s, payee)
     result = answer.report or ReportFraudResponse()
     if answer.status in ("pin_wrong", UNKNOWN):
-        return at.failed(answer)
+        return state.failed(answer)
     if answer.status in _CORRECTABLE:
         notice, back = _CORRECTABLE[answer.status]
         said = (_BLOCKED, notice) if result.is_blocked else (notice,)
-        return InputResult(" ".join(map(words, said)), at.accepted[: len(at.accepted) - back])
+        return InputResult(" ".join(map(words, said)), state.accepted[: len(state.accepted) - back])
     if answer.status == "ok":
         number = words.say(N_("Report {number} received."), number=result.number)
         return InputResult(f"{number} {_effects(words, result)}", outcome="ok", recap=number)

@@ -43,59 +43,59 @@ class _Listing:
     keys: tuple[str, ...] = _KEYS
 
 
-def _payees(at: MenuState, answer: Answer) -> Choices:
-    for one in answer.habits.tills if at.place.field is fields.TILL else answer.habits.payees:
+def _payees(state: MenuState, answer: Answer) -> Choices:
+    for one in answer.habits.tills if state.place.field is fields.TILL else answer.habits.payees:
         payee = one.order.payee
-        yield at.words.name_and_number(one.name, payee, LISTED_NAME_SEPTETS_MAX), (*at.accepted, payee)
+        yield state.words.name_and_number(one.name, payee, LISTED_NAME_SEPTETS_MAX), (*state.accepted, payee)
 
 
-def _billers(at: MenuState, answer: Answer) -> Choices:
+def _billers(state: MenuState, answer: Answer) -> Choices:
     for one in answer.habits.billers:
         paybill, reference = one.order.payee, one.order.reference
-        given = (paybill, reference) if at.place.field is fields.PAYBILL else (f"{paybill} {reference}",)
-        yield f"{_name(at, one.name, paybill)} {to_gsm(reference)}", (*at.accepted, *given)
+        given = (paybill, reference) if state.place.field is fields.PAYBILL else (f"{paybill} {reference}",)
+        yield f"{_name(state, one.name, paybill)} {to_gsm(reference)}", (*state.accepted, *given)
 
 
-def _last_payment(at: MenuState, answer: Answer) -> Choices:
+def _last_payment(state: MenuState, answer: Answer) -> Choices:
     if (last := answer.habits.last) is not None:
-        order, amount = last.order, at.words.currency.plain(last.order.amount_minor)
+        order, amount = last.order, state.words.currency.plain(last.order.amount_minor)
         journey = journeys.OF_KIND[order.kind]
         given = (order.payee, order.reference, amount) if order.kind is Kind.PAY_BILL else (order.payee, amount)
-        what = at.words((journeys.AIRTIME if order.kind is Kind.BUY_AIRTIME else journey).item)
-        yield f"{what}: {amount} {_name(at, last.name, order.payee)}", (*at.words.layout.path_to(journey), *given)
+        what = state.words((journeys.AIRTIME if order.kind is Kind.BUY_AIRTIME else journey).item)
+        yield f"{what}: {amount} {_name(state, last.name, order.payee)}", (*state.words.layout.path_to(journey), *given)
 
 
-def _returnable(at: MenuState, answer: Answer) -> Choices:
+def _returnable(state: MenuState, answer: Answer) -> Choices:
     for one in answer.waiting:
-        amount, name = at.words.currency.plain(one.amount_minor), _name(at, one.name, one.other_number)
-        line = f"{amount} {name} {at.words.day(one.time_ns)}" if one.time_ns else f"{amount} {name}"
+        amount, name = state.words.currency.plain(one.amount_minor), _name(state, one.name, one.other_number)
+        line = f"{amount} {name} {state.words.day(one.time_ns)}" if one.time_ns else f"{amount} {name}"
         if one.is_requested:
-            line = at.words.say(N_("{name} requests {amount} back"), name=name, amount=amount)
+            line = state.words.say(N_("{name} requests {amount} back"), name=name, amount=amount)
         elif one.is_received:
-            line = at.words.say(N_("Return {amount} to {name}"), name=name, amount=amount)
-        yield line, (*at.accepted, one.receipt or str(one.number))
+            line = state.words.say(N_("Return {amount} to {name}"), name=name, amount=amount)
+        yield line, (*state.accepted, one.receipt or str(one.number))
 
 
-def _id_kinds(at: MenuState, answer: Answer) -> Choices:
+def _id_kinds(state: MenuState, answer: Answer) -> Choices:
     for kind in answer.profile.id_kinds:
-        yield id_kind_name(at.words, kind), (*at.accepted, kind)
+        yield id_kind_name(state.words, kind), (*state.accepted, kind)
 
 
 def _institutions(title: str, listed: Callable[[Rails], tuple[Institution, ...]]) -> _Listing:
     """Return a list whose keys stand for the institutions' IDs, so that a later change of the list cannot move them."""
 
-    def choices(at: MenuState, answer: Answer) -> Choices:
+    def choices(state: MenuState, answer: Answer) -> Choices:
         for one in listed(answer.rails):
-            yield at.words.name(one.name), (*at.accepted, one.id)
+            yield state.words.name(one.name), (*state.accepted, one.id)
 
     return _Listing(asks.AskRails(), choices, title, none=REFUSED["tariff_missing"], keys=_INSTITUTION_KEYS)
 
 
-def _purchases(at: MenuState, answer: Answer) -> Choices:
+def _purchases(state: MenuState, answer: Answer) -> Choices:
     for one in answer.purchases:
-        amount = at.words.currency.plain(one.amount_minor)
+        amount = state.words.currency.plain(one.amount_minor)
         account = abridged(one.account, LISTED_NAME_SEPTETS_MAX)
-        yield f"{at.words.day(one.pay_time_ns)} {amount} {account}", (*at.accepted, one.receipt)
+        yield f"{state.words.day(one.pay_time_ns)} {amount} {account}", (*state.accepted, one.receipt)
 
 
 LISTED: Mapping[Field, _Listing] = {
@@ -132,60 +132,63 @@ def is_key(field: Field, text: str) -> bool:
     return field in LISTED and text in LISTED[field].keys and LISTED[field].choices is not None
 
 
-def choose(at: MenuState, key: str) -> Asking[None]:
-    field, offer = at.place.field, (yield from at.recall(_about(at)))
-    if field in _RETYPABLE and any(field.accepts(text, at.words.currency) for text in at.ahead[:1]):
-        at.reject(NO_LIST)  # every edge does this, whether or not it has the stored list
+def choose(state: MenuState, key: str) -> Asking[None]:
+    field, offer = state.place.field, (yield from state.recall(_about(state)))
+    if field in _RETYPABLE and any(field.accepts(text, state.words.currency) for text in state.ahead[:1]):
+        state.reject(NO_LIST)  # every edge does this, whether or not it has the stored list
     elif offer is None:
-        yield from _choose_without_list(at, key)
+        yield from _choose_without_list(state, key)
     elif key in offer.choices:
-        at.depends_on_offer = True
-        at.go(offer.choices[key])
+        state.depends_on_offer = True
+        state.go(offer.choices[key])
     else:
-        at.reject(at.place.field.complaint)
+        state.reject(state.place.field.complaint)
 
 
-def _choose_without_list(at: MenuState, key: str) -> Asking[None]:
+def _choose_without_list(state: MenuState, key: str) -> Asking[None]:
     """Handle a list key when the list that was shown is no longer stored.
 
     The current list may have another payee under that key, so it is used only to recognise a key that is out of range.
     A list with a title loses the chosen line, so it cannot be used even for that.
     """
-    listing = LISTED[at.place.field]
+    listing = LISTED[state.place.field]
     if listing.choices is not None and not listing.title:
         answer = yield listing.ask
-        if answer.status == "ok" and int(key) > len(list(listing.choices(at, answer))):
-            at.reject(at.place.field.complaint)
+        if answer.status == "ok" and int(key) > len(list(listing.choices(state, answer))):
+            state.reject(state.place.field.complaint)
             return
-    since = takewhile(lambda text: text != HOME, at.ahead)
-    may_have_paid = any(not text or fields.PIN.accepts(text, at.words.currency) for text in since)
-    if may_have_paid or at.place.field in (fields.ID_KIND, fields.SAVED_BILLER):
-        at.follow(at.lost())
+    since = takewhile(lambda text: text != HOME, state.ahead)
+    may_have_paid = any(not text or fields.PIN.accepts(text, state.words.currency) for text in since)
+    if may_have_paid or state.place.field in (fields.ID_KIND, fields.SAVED_BILLER):
+        state.follow(state.lost())
     else:
-        at.is_list_lost, at.is_ambiguous = True, not (at.is_newest and at.place.field in _RETYPABLE)
-        at.reject(NO_LIST)
+        state.is_list_lost, state.is_ambiguous = True, not (state.is_newest and state.place.field in _RETYPABLE)
+        state.reject(NO_LIST)
 
 
-def view(at: MenuState) -> Asking[View]:
-    words, field = at.words, at.place.field
+def view(state: MenuState) -> Asking[View]:
+    words, field = state.words, state.place.field
     listing = LISTED[field]
-    if at.is_ambiguous:  # an edge that has the list would read a till number as the amount
-        return View((at.notice, words(_TYPE_IT)), words.back[1:])
+    if state.is_ambiguous:  # an edge that has the list would read a till number as the amount
+        return View((state.notice, words(_TYPE_IT)), words.back[1:])
     answer = yield listing.ask
     if listing.title and answer.status != "ok":  # a failed read must not look like an empty list
         return last_view(words(texts.BUSY_READING), answer.status)
-    text = (yield from _stored_lines(at, listing.choices(at, answer))) if listing.choices else _numbered(at, answer)
+    if listing.choices:
+        text = yield from _stored_lines(state, listing.choices(state, answer))
+    else:
+        text = _numbered(state, answer)
     if text and not listing.title:
-        return at.view(words.say(OR_CHOOSE, prompt=words.say(field.prompt)), text)
+        return state.view(words.say(OR_CHOOSE, prompt=words.say(field.prompt)), text)
     if text:
-        return at.view(words.say(listing.title), text, prompt=words.say(listing.prompt or field.prompt))
-    if answer.status == "ok" and (barred := (yield from menus.barred(at))) is not None:
+        return state.view(words.say(listing.title), text, prompt=words.say(listing.prompt or field.prompt))
+    if answer.status == "ok" and (barred := (yield from menus.barred(state))) is not None:
         return barred
     # the ledger's own numbers work without the session store
     if text is None and field is fields.RETURN and answer.waiting:
-        return at.view(words(listing.title), _numbered(at, answer), prompt=words(listing.prompt))
+        return state.view(words(listing.title), _numbered(state, answer), prompt=words(listing.prompt))
     if not listing.none:
-        return at.asking(field, at.notice)
+        return state.asking(field, state.notice)
     return last_view(words(texts.BUSY_READING), NOT_APPLIED) if text is None else last_view(words(listing.none), "ok")
 
 
@@ -193,39 +196,39 @@ def request_numbers(_: MenuState) -> Asking[list[int]]:
     return [one.number for one in (yield asks.AskPaymentRequests()).waiting]
 
 
-def request_line(at: MenuState, number: int) -> Asking[str]:
+def request_line(state: MenuState, number: int) -> Asking[str]:
     """Return the line with the requester and the amount of one payment request."""
     waiting = (yield asks.AskPaymentRequests()).waiting
-    return _numbered(at, Answer("ok", waiting=tuple(one for one in waiting if one.number == number)))
+    return _numbered(state, Answer("ok", waiting=tuple(one for one in waiting if one.number == number)))
 
 
-def _stored_lines(at: MenuState, choices: Choices) -> Asking[str | None]:
+def _stored_lines(state: MenuState, choices: Choices) -> Asking[str | None]:
     """Store the list, and return the lines that this screen showed first.
 
     Returns None if the list cannot be stored, because its keys could then not be interpreted.
     """
-    if at.is_list_lost:
+    if state.is_list_lost:
         return None
     lines, keyed = [], {}
-    for key, (line, accepted) in zip(LISTED[at.place.field].keys, choices, strict=False):
+    for key, (line, accepted) in zip(LISTED[state.place.field].keys, choices, strict=False):
         lines.append(f"{key} {line}")
         keyed[key] = accepted
     offer = Offer("\n".join(lines), keyed)
-    kept = (yield asks.AskOffer(at.screen, _about(at), offer)).offer
+    kept = (yield asks.AskOffer(state.screen, _about(state), offer)).offer
     return None if kept is None else kept.text
 
 
-def _numbered(at: MenuState, answer: Answer) -> str:
+def _numbered(state: MenuState, answer: Answer) -> str:
     return "\n".join(
-        f"{one.number}: {at.words.currency.plain(one.amount_minor)} {_name(at, one.name, one.other_number)} "
+        f"{one.number}: {state.words.currency.plain(one.amount_minor)} {_name(state, one.name, one.other_number)} "
         f"{abridged(one.reference, LISTED_NAME_SEPTETS_MAX)}".rstrip()
         for one in answer.waiting
     )
 
 
-def _name(at: MenuState, name: str, number: str) -> str:
-    return at.words.name(name, number, LISTED_NAME_SEPTETS_MAX)
+def _name(state: MenuState, name: str, number: str) -> str:
+    return state.words.name(name, number, LISTED_NAME_SEPTETS_MAX)
 
 
-def _about(at: MenuState) -> str:
-    return " ".join(("list", *at.accepted))
+def _about(state: MenuState) -> str:
+    return " ".join(("list", *state.accepted))

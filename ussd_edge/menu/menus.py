@@ -104,19 +104,19 @@ def _hidden(for_all: frozenset[Item], is_known: bool, is_agent: bool, is_busines
     )
 
 
-def view(at: MenuState, menu: Menu) -> Asking[View]:
-    if not at.accepted:
-        return (yield from home(at))
+def view(state: MenuState, menu: Menu) -> Asking[View]:
+    if not state.accepted:
+        return (yield from home(state))
     profile, rails = (yield AskProfile()).profile, (yield _RAILS).rails
-    lines = _listed(at.words, menu, hidden_items(rails, profile))
-    barring = (yield from barred(at)) if menu in (j.AGENT, j.BUSINESS) or not lines else None
+    lines = _listed(state.words, menu, hidden_items(rails, profile))
+    barring = (yield from barred(state)) if menu in (j.AGENT, j.BUSINESS) or not lines else None
     if barring or lines:
-        return barring or at.view(at.words(menu.title), *lines)
-    return at.view(refused(at.words, Answer("tariff_missing")), outcome="tariff_missing")
+        return barring or state.view(state.words(menu.title), *lines)
+    return state.view(refused(state.words, Answer("tariff_missing")), outcome="tariff_missing")
 
 
-def home(at: MenuState) -> Asking[View]:
-    words, profile = at.words, (yield AskProfile()).profile
+def home(state: MenuState) -> Asking[View]:
+    words, profile = state.words, (yield AskProfile()).profile
     if profile.is_blocked:
         return last_view(words.say(texts.LOCKED), BLOCKED)
     if profile.is_first_pin_due:
@@ -130,47 +130,47 @@ def home(at: MenuState) -> Asking[View]:
     else:
         hidden = hidden_items((yield _RAILS).rails, profile)
         lines = (*_of_pin(words, profile), words.brand, *_listed(words, words.layout.home, hidden, profile.has_paid))
-    return View((at.notice, *lines), words.exit)
+    return View((state.notice, *lines), words.exit)
 
 
-def locked(at: MenuState) -> Asking[View | None]:
+def locked(state: MenuState) -> Asking[View | None]:
     """Return the screen that replaces this one if the account is blocked, or if the journey needs a PIN that is
     locked.
     """
-    node, profile = at.place.node, (yield AskProfile()).profile
-    if not profile.is_pin_locked or node is j.LOCK or at.is_stoppable:
+    node, profile = state.place.node, (yield AskProfile()).profile
+    if not profile.is_pin_locked or node is j.LOCK or state.is_stoppable:
         return None
     if profile.is_blocked:
-        return last_view(at.words.say(texts.LOCKED), BLOCKED)
+        return last_view(state.words.say(texts.LOCKED), BLOCKED)
     # Disputing a reversal needs no PIN, and is in the same journey as agreeing to it.
-    may_dispute = node is j.RETURN_A_PAYMENT and not at.place.is_agreed
+    may_dispute = node is j.RETURN_A_PAYMENT and not state.place.is_agreed
     if isinstance(node, Journey) and node.last in (fields.PIN, fields.OLD_PIN) and not may_dispute:
-        return last_view(" ".join(filter(None, _of_locked_pin(at.words, profile))), "pin_locked")
+        return last_view(" ".join(filter(None, _of_locked_pin(state.words, profile))), "pin_locked")
     return None
 
 
-def acts_without_pin(at: MenuState) -> bool:
+def acts_without_pin(state: MenuState) -> bool:
     """Return whether the next input can change something without a PIN."""
-    return at.place.is_last and (at.place.field not in _PINS or at.place.node is j.RETURN_A_PAYMENT)
+    return state.place.is_last and (state.place.field not in _PINS or state.place.node is j.RETURN_A_PAYMENT)
 
 
-def barred(at: MenuState) -> Asking[View | None]:
+def barred(state: MenuState) -> Asking[View | None]:
     """Return a refusal if this phone may not use the menu or journey, so that it is shown before any field is typed."""
-    node = at.place.node
+    node = state.place.node
     is_for_anybody = isinstance(node, Journey) and not node.needs_account and node is not j.OPEN_ACCOUNT
-    if at.place.given or is_for_anybody:
+    if state.place.given or is_for_anybody:
         return None
     profile = (yield AskProfile()).profile
     if not profile.has_account and not (node is j.OPEN_ACCOUNT and profile.may_register):
         text = N_("Dial again and enter your ID number first.") if profile.is_first_pin_due else texts.NO_ACCOUNT
-        return last_view(at.words(text), "payer_not_found")
+        return last_view(state.words(text), "payer_not_found")
     status = _refusal(node, profile)
     if not status and node in BARRABLE and node in unavailable_items((yield _RAILS).rails):
         status = "tariff_missing"
     if not status:
-        return (yield from locked(at))
-    text = refused(at.words, Answer(status))
-    return at.view(text, outcome=status) if isinstance(node, Menu) else last_view(text, status)
+        return (yield from locked(state))
+    text = refused(state.words, Answer(status))
+    return state.view(text, outcome=status) if isinstance(node, Menu) else last_view(text, status)
 
 
 def _refusal(node: Menu | Journey, profile: Profile) -> str:

@@ -97,58 +97,58 @@ def may_be_pin(amount: str, currency: Currency) -> bool:
     return fields.PIN.accepts(amount, currency) and int(amount) % _ROUND_UNITS != 0
 
 
-def is_too_early(at: MenuState, text: str, page: int) -> bool:
+def is_too_early(state: MenuState, text: str, page: int) -> bool:
     """Return whether a PIN was typed before the last page of the quote was shown. That page may contain the fee."""
-    is_first_try = at.tries_left is None and at.question is None and not at.is_stoppable
-    has_more = at.offer is not None and page < at.offer.pin_page
-    return is_first_try and has_more and fields.PIN.accepts(text, at.words.currency)
+    is_first_try = state.tries_left is None and state.question is None and not state.is_stoppable
+    has_more = state.offer is not None and page < state.offer.pin_page
+    return is_first_try and has_more and fields.PIN.accepts(text, state.words.currency)
 
 
-def take(at: MenuState, order: Order, text: str) -> Asking[None]:
-    offer = at.offer or Offer()
-    if at.is_stoppable or at.question is not None:
-        yield from _take_after_pin(at, order, text)
+def take(state: MenuState, order: Order, text: str) -> Asking[None]:
+    offer = state.offer or Offer()
+    if state.is_stoppable or state.question is not None:
+        yield from _take_after_pin(state, order, text)
     elif text in offer.choices:
-        _choose(at, order, offer.choices[text])
+        _choose(state, order, offer.choices[text])
     elif offer.disputable and text == quoting.DISPUTE:
-        yield from at.settle(text, _dispute(at, offer.disputable))
+        yield from state.settle(text, _dispute(state, offer.disputable))
     elif offer.refusal:
-        _correct(at, offer.field_index, text)
-    elif fields.PIN.accepts(text, at.words.currency) and not offer.asks_again:
-        yield from at.settle(text, _pay(at, order, text))
+        _correct(state, offer.field_index, text)
+    elif fields.PIN.accepts(text, state.words.currency) and not offer.asks_again:
+        yield from state.settle(text, _pay(state, order, text))
     else:
-        if at.tries_left is None:
-            at.go(at.accepted)  # request a new quote
-        at.reject(texts.NOT_A_CHOICE if offer.choices else texts.NOT_A_PIN)
+        if state.tries_left is None:
+            state.go(state.accepted)  # request a new quote
+        state.reject(texts.NOT_A_CHOICE if offer.choices else texts.NOT_A_PIN)
 
 
-def view(at: MenuState, order: Order) -> Asking[View]:
-    words = at.words
-    if at.is_stoppable:
-        answer = at.paid or (yield asks.AskPaymentState(order, at.paid_step))
+def view(state: MenuState, order: Order) -> Asking[View]:
+    words = state.words
+    if state.is_stoppable:
+        answer = state.paid or (yield asks.AskPaymentState(order, state.paid_step))
         if answer.status != STOPPABLE:
-            at.ending = _ending(at, order, answer)
-            return last_view(at.ending.text, at.ending.outcome)
-        lines = (at.notice, payment_texts.waits(words, order, answer))
+            state.ending = _ending(state, order, answer)
+            return last_view(state.ending.text, state.ending.outcome)
+        lines = (state.notice, payment_texts.waits(words, order, answer))
         return View(lines, words.back[1:], f"{CONTINUE} {words(STOP)}", MAY_BE_STOPPED)
-    if at.question is not None:
-        return challenge_view(at.question, at.warning, at.notice, words)
-    if at.tries_left is None:
-        return (yield from quoting.view(at, order))
+    if state.question is not None:
+        return challenge_view(state.question, state.warning, state.notice, words)
+    if state.tries_left is None:
+        return (yield from quoting.view(state, order))
     # a request made through the API allows one PIN attempt
-    if order.request and (yield asks.AskQuote(order, len(at.path))).status in _REQUEST_IS_OVER:
+    if order.request and (yield asks.AskQuote(order, len(state.path))).status in _REQUEST_IS_OVER:
         ended = refused(words, Answer("request_expired"))
-        return last_view(f"{words.wrong_pin(at.tries_left)} {ended}", "pin_wrong")
+        return last_view(f"{words.wrong_pin(state.tries_left)} {ended}", "pin_wrong")
     # If the offer is no longer stored, the digits may have been a corrected amount. So say what the next PIN will pay.
-    is_shown = at.offer or not order.payee
+    is_shown = state.offer or not order.payee
     what = "" if is_shown else payment_texts.about(words, payment_texts.NOT_PAID_YET, order, Answer(""))
-    return at.view(words.wrong_pin(at.tries_left), what, words(texts.PIN), outcome="pin_wrong")
+    return state.view(words.wrong_pin(state.tries_left), what, words(texts.PIN), outcome="pin_wrong")
 
 
-def stopped(at: MenuState, answer: Answer) -> InputResult:
-    words = at.words
+def stopped(state: MenuState, answer: Answer) -> InputResult:
+    words = state.words
     if answer.status in answers.UNANSWERED:
-        return at.end(texts.STOP_UNKNOWN, answer.status)
+        return state.end(texts.STOP_UNKNOWN, answer.status)
     if answer.status != "ok":
         text = refused(words, answer)
         return InputResult(text, outcome=answer.status, recap=text if answer.status == "too_late_to_stop" else "")
@@ -157,97 +157,97 @@ def stopped(at: MenuState, answer: Answer) -> InputResult:
     return InputResult(f"{recap} {balance} {answer.receipt}", outcome="stopped", recap=recap)
 
 
-def _choose(at: MenuState, order: Order, accepted: tuple[str, ...]) -> None:
+def _choose(state: MenuState, order: Order, accepted: tuple[str, ...]) -> None:
     """Follow a key of the offer.
 
     Whether another journey was offered depends on the ledger, but a PIN directly after the key proves that it was.
     """
-    at.go(accepted)
-    is_signed = any(fields.PIN.accepts(text, at.words.currency) for text in at.ahead[:1])
-    at.depends_on_offer |= at.order() != order and not (is_signed and at.place.is_last)
+    state.go(accepted)
+    is_signed = any(fields.PIN.accepts(text, state.words.currency) for text in state.ahead[:1])
+    state.depends_on_offer |= state.order() != order and not (is_signed and state.place.is_last)
 
 
-def _correct(at: MenuState, index: int, text: str) -> None:
+def _correct(state: MenuState, index: int, text: str) -> None:
     """Replace the refused field with the new input, and keep the other fields."""
-    expected, place = at.place.field_at(index), len(at.accepted) - len(at.place.given) + index
-    if expected is fields.AMOUNT and may_be_pin(text, at.words.currency):
-        at.reject(texts.MAY_BE_THE_PIN)
-    elif expected.accepts(text, at.words.currency):
-        at.go((*at.accepted[:place], text, *at.filled_in[place + 1 :]))
+    expected, place = state.place.field_at(index), len(state.accepted) - len(state.place.given) + index
+    if expected is fields.AMOUNT and may_be_pin(text, state.words.currency):
+        state.reject(texts.MAY_BE_THE_PIN)
+    elif expected.accepts(text, state.words.currency):
+        state.go((*state.accepted[:place], text, *state.filled_in[place + 1 :]))
     else:
-        at.reject(expected.complaint)
+        state.reject(expected.complaint)
 
 
-def _take_after_pin(at: MenuState, order: Order, text: str) -> Asking[None]:
-    if at.question is None and text in _STOP_KEYS:
-        yield from at.settle(text, _stop(at, order))
-    elif at.question is None:
-        at.reject(texts.NOT_A_CHOICE)
-    elif challenge_accepts(at.question, text):
-        yield from at.settle(text, _answer(at, order, text))
+def _take_after_pin(state: MenuState, order: Order, text: str) -> Asking[None]:
+    if state.question is None and text in _STOP_KEYS:
+        yield from state.settle(text, _stop(state, order))
+    elif state.question is None:
+        state.reject(texts.NOT_A_CHOICE)
+    elif challenge_accepts(state.question, text):
+        yield from state.settle(text, _answer(state, order, text))
     else:
-        at.reject(challenge_complaint(at.question))
+        state.reject(challenge_complaint(state.question))
 
 
-def _pay(at: MenuState, order: Order, pin: str) -> Asking[Mark]:
-    if quoting.has_cents_in_cash(at, order):
-        return _ending(at, order, Answer(NO_CASH))
-    answer = yield asks.AskPay(order, pin, at.step, at.screen, at.offer, at.is_newest)
+def _pay(state: MenuState, order: Order, pin: str) -> Asking[Mark]:
+    if quoting.has_cents_in_cash(state, order):
+        return _ending(state, order, Answer(NO_CASH))
+    answer = yield asks.AskPay(order, pin, state.step, state.screen, state.offer, state.is_newest)
     if answer.status == CHALLENGED:
         return Challenged(min(answer.question, 9), answer.warning)
-    if at.offer is None and (yield from quoting.may_be_redirected(at, answer.status)):
-        return at.lost()  # an earlier request with this PIN may have sent the money abroad
+    if state.offer is None and (yield from quoting.may_be_redirected(state, answer.status)):
+        return state.lost()  # an earlier request with this PIN may have sent the money abroad
     if answer.status in NEW_QUOTE:
         return StaleQuote(is_of_payee=answer.status == "quote_has_expired" and not order.needs_quote)
     if answer.status == "pin_wrong":
-        return at.failed(answer)
+        return state.failed(answer)
     if answer.status in identity.MUST_CHANGE_PIN:
-        return (yield from identity.change_pin_here(at, pin)) or _ending(at, order, answer)
+        return (yield from identity.change_pin_here(state, pin)) or _ending(state, order, answer)
     if answer.status == "same_payment_was_just_made":
-        return InputResult(refused(at.words, answer), at.filled_in)
-    if _is_of_last_field(at, answer.status) and (at.offer is not None or not at.is_newest):
-        text = f"{at.words(texts.NOT_PAID)} {refused(at.words, answer, order)}"
-        return InputResult(text, at.filled_in[:-1], digest=(yield asks.AskDigest(pin)).digest)
-    return _made(at, order, answer)
+        return InputResult(refused(state.words, answer), state.filled_in)
+    if _is_of_last_field(state, answer.status) and (state.offer is not None or not state.is_newest):
+        text = f"{state.words(texts.NOT_PAID)} {refused(state.words, answer, order)}"
+        return InputResult(text, state.filled_in[:-1], digest=(yield asks.AskDigest(pin)).digest)
+    return _made(state, order, answer)
 
 
-def _is_of_last_field(at: MenuState, status: str) -> bool:
-    return status == "voucher_secret_wrong" or (status in quoting.OF_AMOUNT and at.place.form[-1] is fields.AMOUNT)
+def _is_of_last_field(state: MenuState, status: str) -> bool:
+    return status == "voucher_secret_wrong" or (status in quoting.OF_AMOUNT and state.place.form[-1] is fields.AMOUNT)
 
 
-def _answer(at: MenuState, order: Order, text: str) -> Asking[Mark]:
-    return _made(at, order, (yield asks.AskAnswerChallenge(order, text, at.paid_step, at.screen, at.offer)))
+def _answer(state: MenuState, order: Order, text: str) -> Asking[Mark]:
+    return _made(state, order, (yield asks.AskAnswerChallenge(order, text, state.paid_step, state.screen, state.offer)))
 
 
-def _made(at: MenuState, order: Order, answer: Answer) -> Mark:
-    if answer.stop_s and (answer.status == STOPPABLE or not at.is_newest):
-        at.paid = answer
+def _made(state: MenuState, order: Order, answer: Answer) -> Mark:
+    if answer.stop_s and (answer.status == STOPPABLE or not state.is_newest):
+        state.paid = answer
         return Stoppable(answer.stop_s)
-    return _ending(at, order, answer)
+    return _ending(state, order, answer)
 
 
-def _stop(at: MenuState, order: Order) -> Asking[Mark]:
-    return stopped(at, replace((yield asks.AskStop(order, at.paid_step)), payee_number=order.payee))
+def _stop(state: MenuState, order: Order) -> Asking[Mark]:
+    return stopped(state, replace((yield asks.AskStop(order, state.paid_step)), payee_number=order.payee))
 
 
-def _dispute(at: MenuState, receipt: str) -> Asking[Mark]:
+def _dispute(state: MenuState, receipt: str) -> Asking[Mark]:
     answer = yield asks.AskDispute(receipt)
-    return at.end(_DISPUTED, day=at.words.day(answer.until_ns)) if answer.status == "ok" else at.failed(answer)
+    return state.end(_DISPUTED, day=state.words.day(answer.until_ns)) if answer.status == "ok" else state.failed(answer)
 
 
-def _ending(at: MenuState, order: Order, answer: Answer) -> InputResult:
-    words, status = at.words, answer.status
+def _ending(state: MenuState, order: Order, answer: Answer) -> InputResult:
+    words, status = state.words, answer.status
     if status == SESSION_LOST:
-        return at.lost()
+        return state.lost()
     if status in answers.UNANSWERED:  # an earlier request with the same ID may have paid
-        return at.end(texts.NOT_KNOWN if status == UNKNOWN else texts.NOT_TAKEN, status)
+        return state.end(texts.NOT_KNOWN if status == UNKNOWN else texts.NOT_TAKEN, status)
     if payment_texts.is_done(order, answer):
         text, status = payment_texts.done(words, order, answer), "ok"
     elif status == "reversal_is_reserved":
-        answer = replace(answer, asked_name=at.offer.asked_name if at.offer else "")
+        answer = replace(answer, asked_name=state.offer.asked_name if state.offer else "")
         text = payment_texts.asked_back(words, order, answer)
     else:
         text = not_paid(words, answer, order)
-        if at.offer is None or at.offer.hides_name:  # otherwise, payments that fail on purpose would reveal names
+        if state.offer is None or state.offer.hides_name:  # otherwise, payments that fail on purpose would reveal names
             answer = replace(answer, payee_name="")
     return InputResult(text, outcome=status, recap=payment_texts.recap_of(words, order, answer))

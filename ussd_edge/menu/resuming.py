@@ -56,16 +56,17 @@ def look_up(
     `tried_s` is the number of seconds since a last input with an unknown outcome, or None if there was no such input.
     `is_check_only` means that CONTINUE was already offered as "Check again", and must keep that meaning.
     """
-    at, words = (yield from read_inputs(inputs, phone)), phone.words_of[phone.language]
-    if at.ending is not None:
-        return DroppedState(inputs, at.ending.recap or words(texts.LOST), is_check_only=True)
-    order = yield from quoting.shown_order(at)
-    if order is None or at.permit:
-        recap = yield from _unfinished(at, words, was_tried=tried_s is not None)
+    state, words = (yield from read_inputs(inputs, phone)), phone.words_of[phone.language]
+    if state.ending is not None:
+        return DroppedState(inputs, state.ending.recap or words(texts.LOST), is_check_only=True)
+    order = yield from quoting.shown_order(state)
+    if order is None or state.permit:
+        recap = yield from _unfinished(state, words, was_tried=tried_s is not None)
         return DroppedState(inputs, _with_key(words, recap, texts.CONTINUE))
-    answer = yield AskDroppedPayment(order, at.paid_step if at.is_stoppable or at.question is not None else len(inputs))
+    pin_step = state.paid_step if state.is_stoppable or state.question is not None else len(inputs)
+    answer = yield AskDroppedPayment(order, pin_step)
     may_still_come = answer.status in (NOT_MADE, CHALLENGED) and tried_s is not None and tried_s < UNSURE_S_MAX
-    if answer.status in UNANSWERED or (may_still_come and (answer.status == NOT_MADE or at.question)):
+    if answer.status in UNANSWERED or (may_still_come and (answer.status == NOT_MADE or state.question)):
         recap = _about(words, STILL_NOT_KNOWN, texts.NOT_KNOWN, order, (yield from _quote(order)))
         return DroppedState(inputs, _with_key(words, recap, _CHECK_AGAIN), is_check_only=True)
     if answer.status in _MARKS:
@@ -85,9 +86,9 @@ def first_screen(recap: str, inputs: Sequence[Input], phone: Phone) -> Asking[Sc
     if len(inputs) > INPUTS_MAX:
         return (yield from run_menu(inputs, phone))
     page = len(list(takewhile(lambda one: text_of(one) == NEXT, reversed(inputs))))
-    at = replace(initial_state(phone), path=list(inputs), page=page, notice=recap)
+    state = replace(initial_state(phone), path=list(inputs), page=page, notice=recap)
     outcome = "resume_offered" if offers_key(recap) else "continue"
-    return screen_of(at, replace((yield from menus.home(at)), outcome=outcome))
+    return screen_of(state, replace((yield from menus.home(state)), outcome=outcome))
 
 
 def recap_after_store_loss(lost_ms: int, words: Words) -> Asking[str]:
@@ -109,8 +110,8 @@ def _with_key(words: Words, recap: str, key: str) -> str:
     return f"{recap}\n{CONTINUE} {words(key)}"
 
 
-def _unfinished(at: MenuState, words: Words, *, was_tried: bool) -> Asking[str]:
-    node = at.place.node
+def _unfinished(state: MenuState, words: Words, *, was_tried: bool) -> Asking[str]:
+    node = state.place.node
     item = (journeys.AIRTIME if node in journeys.AIRTIME.items else node).item or journeys.OPEN_ACCOUNT.item
     sentence = N_("Not confirmed yet: {what}.") if was_tried else N_("Not finished: {what}.")
     recap = words.say(sentence, what=words(item).rstrip("?"))

@@ -36,23 +36,23 @@ _NO_SUCH_TERM = N_("This term is not offered.")
 _NOTHING_LOCKED = N_("You have no locked savings.")
 
 
-def savings_view(at: MenuState) -> Asking[View]:
-    words, place = at.words, at.place
-    if (barred := (yield from menus.barred(at))) is not None:
+def savings_view(state: MenuState) -> Asking[View]:
+    words, place = state.words, state.place
+    if (barred := (yield from menus.barred(state))) is not None:
         return barred
-    if at.tries_left is not None:
-        return at.view(words.wrong_pin(at.tries_left), words(texts.PIN), outcome="pin_wrong")
+    if state.tries_left is not None:
+        return state.view(words.wrong_pin(state.tries_left), words(texts.PIN), outcome="pin_wrong")
     if place.node is j.SAVINGS_BALANCE:
-        return at.view(words(texts.PIN))
+        return state.view(words(texts.PIN))
     answer = yield AskSavingsTerms()
     if (terms := answer.savings_terms) is None:
         return last_view(words(texts.BUSY_READING), answer.status)
     if place.node is j.SAVINGS_RATES:
-        return at.view(*_rates(words, terms))
-    values = _of_lock(at, terms) if place.node is j.START_LOCK else {}
+        return state.view(*_rates(words, terms))
+    values = _of_lock(state, terms) if place.node is j.START_LOCK else {}
     if isinstance(values, View):
         return values
-    return at.view(words.say(_SAVINGS_QUESTIONS[place.node], bank=terms.bank, **values), prompt=words(texts.PIN))
+    return state.view(words.say(_SAVINGS_QUESTIONS[place.node], bank=terms.bank, **values), prompt=words(texts.PIN))
 
 
 def lock_days(_: MenuState) -> Asking[list[int]]:
@@ -60,19 +60,19 @@ def lock_days(_: MenuState) -> Asking[list[int]]:
     return [one.days for one in terms.locks] if terms else []
 
 
-def _of_lock(at: MenuState, terms: GetSavingsTermsResponse) -> View | dict[str, str]:
+def _of_lock(state: MenuState, terms: GetSavingsTermsResponse) -> View | dict[str, str]:
     """Return the screen for the next field, or the values of the question once all fields are given."""
-    words, given, rates = at.words, at.place.given, {one.days: one.rate_bps for one in terms.locks}
+    words, given, rates = state.words, state.place.given, {one.days: one.rate_bps for one in terms.locks}
     if not rates:
         return last_view(words(refusals.REFUSED["tariff_missing"]), "tariff_missing")
     if not given:
         line = N_("{days} days: {rate}")
         lines = (words.say(line, days=one.days, rate=_percent(one.rate_bps)) for one in terms.locks)
-        return at.view(*lines, prompt=words(j.LOCK_DAYS.prompt))
+        return state.view(*lines, prompt=words(j.LOCK_DAYS.prompt))
     if int(given[0]) not in rates:
         return last_view(words(_NO_SUCH_TERM), "tariff_missing")
-    if not at.place.is_last:
-        return at.asking(j.LOCK_TARGET, at.notice)
+    if not state.place.is_last:
+        return state.asking(j.LOCK_TARGET, state.notice)
     amount = words.currency.text(typed_minor(given[1], words.currency))
     return {"days": given[0], "rate": _percent(rates[int(given[0])]), "amount": amount}
 
@@ -87,26 +87,27 @@ def _percent(rate_bps: int) -> str:
     return f"{rate_bps // 100}.{rate_bps % 100:02d}".rstrip("0").rstrip(".") + "%"
 
 
-def manage_savings(at: MenuState, pin: str) -> Asking[Mark]:
-    node, given, words = at.place.node, at.place.given, at.words
+def manage_savings(state: MenuState, pin: str) -> Asking[Mark]:
+    node, given, words = state.place.node, state.place.given, state.words
     days, target_minor = (int(given[0]), typed_minor(given[1], words.currency)) if given else (0, 0)
-    answer = yield AskManageSavings(SAVINGS_JOURNEYS[node], pin, at.step, days, target_minor)
+    answer = yield AskManageSavings(SAVINGS_JOURNEYS[node], pin, state.step, days, target_minor)
     if answer.savings is None:
-        return _refused(at, answer)
+        return _refused(state, answer)
     if node is j.OPEN_SAVINGS:
-        return at.end(N_("Your savings account is open. Choose Save money to start."))
+        return state.end(N_("Your savings account is open. Choose Save money to start."))
     if node is j.START_LOCK:
         day = words.date(answer.savings.release_time_ns)
-        return at.end(N_("Your lock ends on {day}. Choose Add money to put money in it."), day=day)
+        return state.end(N_("Your lock ends on {day}. Choose Add money to put money in it."), day=day)
     return InputResult("\n".join(_balances(words, answer.savings)), outcome="ok")
 
 
-def _refused(at: MenuState, answer: Answer) -> Mark:
+def _refused(state: MenuState, answer: Answer) -> Mark:
     if answer.status == "payee_not_found":
-        return at.end(_NOTHING_LOCKED if at.place.node is j.UNLOCK_SAVINGS else refusals.NO_SAVINGS, answer.status)
+        sentence = _NOTHING_LOCKED if state.place.node is j.UNLOCK_SAVINGS else refusals.NO_SAVINGS
+        return state.end(sentence, answer.status)
     if answer.status == "request_already_paid":
-        return at.end(N_("You already have locked savings."), answer.status)
-    return at.failed(answer, changes=at.place.node is not j.SAVINGS_BALANCE)
+        return state.end(N_("You already have locked savings."), answer.status)
+    return state.failed(answer, changes=state.place.node is not j.SAVINGS_BALANCE)
 
 
 def _balances(words: Words, savings: Savings) -> list[str]:
@@ -137,23 +138,23 @@ _OVERDRAFT_CHOICES: Mapping[Journey | Menu, bool] = {OVERDRAFT_OPT_IN: True, OVE
 _OWED, _OVERDUE = N_("You owe {amount}, due {day}."), N_("You owe {amount}. It is overdue.")
 
 
-def overdraft_question(at: MenuState) -> Asking[str]:
+def overdraft_question(state: MenuState) -> Asking[str]:
     """Return the text above the PIN prompt. Opting in names the lender and its terms, if the ledger gives them."""
-    terms = (yield AskOverdraftTerms()).overdraft_terms if at.place.node is OVERDRAFT_OPT_IN else None
+    terms = (yield AskOverdraftTerms()).overdraft_terms if state.place.node is OVERDRAFT_OPT_IN else None
     if terms is None:
-        return at.words.say(_OVERDRAFT_QUESTIONS.get(at.place.node, ""))
-    name, cap = at.words.name(terms.lender_name), f"{terms.cost_max_bps / 100:g}%"
-    return at.words.say(_OVERDRAFT_TERMS, name=name, days=terms.due_days, cap=cap)
+        return state.words.say(_OVERDRAFT_QUESTIONS.get(state.place.node, ""))
+    name, cap = state.words.name(terms.lender_name), f"{terms.cost_max_bps / 100:g}%"
+    return state.words.say(_OVERDRAFT_TERMS, name=name, days=terms.due_days, cap=cap)
 
 
-def manage_overdraft(at: MenuState, pin: str) -> Asking[Mark]:
-    opts_in = _OVERDRAFT_CHOICES.get(at.place.node)
-    answer = yield AskOverdraft(pin, at.step, opts_in)
+def manage_overdraft(state: MenuState, pin: str) -> Asking[Mark]:
+    opts_in = _OVERDRAFT_CHOICES.get(state.place.node)
+    answer = yield AskOverdraft(pin, state.step, opts_in)
     if answer.status == "tariff_missing":
-        return at.end(N_("There is no overdraft for this account."), answer.status)
+        return state.end(N_("There is no overdraft for this account."), answer.status)
     if answer.overdraft is None:
-        return at.failed(answer, changes=opts_in is not None)
-    return InputResult(_described_overdraft(at.words, answer.overdraft), outcome="ok")
+        return state.failed(answer, changes=opts_in is not None)
+    return InputResult(_described_overdraft(state.words, answer.overdraft), outcome="ok")
 
 
 def _described_overdraft(words: Words, own: Overdraft) -> str:

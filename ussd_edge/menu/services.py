@@ -57,140 +57,144 @@ _HELP = N_("Sent to a wrong number or forgot your PIN? See {help_menu}. We never
 _HELP_TO_JOIN = N_("Look for a shop with the {brand} sign, and take your ID.")
 
 
-def view(at: MenuState) -> Asking[View]:
-    words, place = at.words, at.place
+def view(state: MenuState) -> Asking[View]:
+    words, place = state.words, state.place
     if place.node is j.LANGUAGE:
         names = (f"{key} {to_gsm(LANGUAGES[code])}" for key, code in enumerate(words.layout.languages, 1))
-        return at.view(words(N_("Choose a language")), *names)
+        return state.view(words(N_("Choose a language")), *names)
     if place.node is j.HELP:
         if (yield asks.AskProfile()).profile.has_account:
-            return at.view(words.say(_HELP))
-        return at.view(words(_HELP_TO_JOIN), words.say("{care}") if words.customer_care else "")
+            return state.view(words.say(_HELP))
+        return state.view(words(_HELP_TO_JOIN), words.say("{care}") if words.customer_care else "")
     if place.node is j.TOKENS:
-        return (yield from _tokens(at, place.given[0]))
+        return (yield from _tokens(state, place.given[0]))
     if place.node is j.PIN_FORGOTTEN:
-        return (yield from identity.view_forgotten_pin(at))
+        return (yield from identity.view_forgotten_pin(state))
     if place.node is j.NOT_ME:
-        return (yield from identity.view_cancel_pin_reset(at))
+        return (yield from identity.view_cancel_pin_reset(state))
     first, *_ = given = place.given or ("",)
     prompt = words.say(place.field.prompt, number=words.number(first))
-    if at.tries_left is not None:
-        return at.view(words.wrong_pin(at.tries_left), prompt, outcome="pin_wrong")
+    if state.tries_left is not None:
+        return state.view(words.wrong_pin(state.tries_left), prompt, outcome="pin_wrong")
     if place.node in save_and_borrow.OVERDRAFT_JOURNEYS:
-        return at.view((yield from save_and_borrow.overdraft_question(at)), prompt)
+        return state.view((yield from save_and_borrow.overdraft_question(state)), prompt)
     if place.node in identity.REGISTRATION_JOURNEYS:
-        return at.view(identity.registration_question(at), prompt)
+        return state.view(identity.registration_question(state), prompt)
     amount = words.currency.text(typed_minor(given[-1], words.currency))
     question = words.say(_QUESTIONS.get(place.node, ""), number=words.number(first), amount=amount, bill=to_gsm(first))
-    which = (yield from listings.request_line(at, int(first))) if place.node is j.REFUSE_A_REQUEST else ""
-    return at.view(question, which, prompt)
+    which = (yield from listings.request_line(state, int(first))) if place.node is j.REFUSE_A_REQUEST else ""
+    return state.view(question, which, prompt)
 
 
-def _tokens(at: MenuState, receipt: str) -> Asking[View]:
+def _tokens(state: MenuState, receipt: str) -> Asking[View]:
     answer = yield asks.AskTokens()
     for purchase in answer.purchases:
         if purchase.receipt == receipt:
-            return last_view(payment_texts.tokens(at.words, purchase), "ok")
-    return last_view(at.words(NO_TOKENS if answer.status == "ok" else BUSY_READING), answer.status)
+            return last_view(payment_texts.tokens(state.words, purchase), "ok")
+    return last_view(state.words(NO_TOKENS if answer.status == "ok" else BUSY_READING), answer.status)
 
 
-def do(at: MenuState, typed: str) -> Asking[Mark]:
-    mark = yield from _SERVICES[at.place.node](at, typed)
+def do(state: MenuState, typed: str) -> Asking[Mark]:
+    mark = yield from _SERVICES[state.place.node](state, typed)
     must_change_pin = isinstance(mark, InputResult) and mark.outcome in identity.MUST_CHANGE_PIN
-    if must_change_pin and at.place.node not in _FOR_ANY_ACCOUNT:
-        return (yield from identity.change_pin_here(at, typed)) or mark
+    if must_change_pin and state.place.node not in _FOR_ANY_ACCOUNT:
+        return (yield from identity.change_pin_here(state, typed)) or mark
     return mark
 
 
 def _reading(tell: Callable[[Words, Answer], str], recent: int = 0, *, with_vouchers: bool = False) -> Service:
-    def read(at: MenuState, pin: str) -> Asking[Mark]:
-        answer = yield asks.AskBalance(pin, at.step, recent, with_vouchers)
+    def read(state: MenuState, pin: str) -> Asking[Mark]:
+        answer = yield asks.AskBalance(pin, state.step, recent, with_vouchers)
         if answer.status != "ok":
-            return at.failed(answer, changes=False)
-        return InputResult(tell(at.words, answer), outcome="ok")
+            return state.failed(answer, changes=False)
+        return InputResult(tell(state.words, answer), outcome="ok")
 
     return read
 
 
-def _done(at: MenuState, ask: Ask, sentence: str) -> Asking[Mark]:
+def _done(state: MenuState, ask: Ask, sentence: str) -> Asking[Mark]:
     answer = yield ask
     # refers to the typed number, not to the caller's
     if answer.status == "payer_not_found" and isinstance(ask, asks.AskBlock | asks.AskForPayment):
-        return InputResult(refused(at.words, answer), at.accepted[: -len(at.place.given)])
+        return InputResult(refused(state.words, answer), state.accepted[: -len(state.place.given)])
     if answer.status == NOT_APPLIED and isinstance(ask, asks.AskBlock):
-        return at.end(N_("The account is NOT blocked. The service is busy. Try again now. {care}"), NOT_APPLIED)
+        return state.end(N_("The account is NOT blocked. The service is busy. Try again now. {care}"), NOT_APPLIED)
     if answer.status != "ok":
-        return at.failed(answer)
+        return state.failed(answer)
     # the other actions are safe to repeat, so they need no recap
-    return at.done(sentence) if isinstance(ask, asks.AskForPayment) else at.end(sentence)
+    return state.done(sentence) if isinstance(ask, asks.AskForPayment) else state.end(sentence)
 
 
-def _collect_voucher(at: MenuState, secret: str) -> Asking[Mark]:
+def _collect_voucher(state: MenuState, secret: str) -> Asking[Mark]:
     """Redeem the voucher. No PIN is needed, because the money can only go to this phone's own account."""
-    order = Order(Kind.REDEEM_VOUCHER, "", 0, original=at.place.given[0].upper(), secret=secret)
-    answer = yield asks.AskPay(order, "", at.step, at.screen, None)
+    order = Order(Kind.REDEEM_VOUCHER, "", 0, original=state.place.given[0].upper(), secret=secret)
+    answer = yield asks.AskPay(order, "", state.step, state.screen, None)
     if answer.status == "ok":
-        return at.done(_COLLECTED, amount=at.words.currency.text(answer.amount_minor), receipt=answer.receipt)
+        return state.done(_COLLECTED, amount=state.words.currency.text(answer.amount_minor), receipt=answer.receipt)
     if answer.status == "voucher_secret_wrong":
-        return InputResult(at.words(_WRONG_CODE), at.accepted)
+        return InputResult(state.words(_WRONG_CODE), state.accepted)
     if answer.status in ("voucher_not_found", *_FOR_ANOTHER_NUMBER):
-        return InputResult(at.words(REFUSED["voucher_not_found"]), at.accepted[:-1])
+        return InputResult(state.words(REFUSED["voucher_not_found"]), state.accepted[:-1])
     if answer.status == "payee_balance_limit_exceeded":
-        return at.end(_OVER_LIMIT, answer.status)
-    return at.failed(Answer(WHEN_REDEEMING.get(answer.status, answer.status)))
+        return state.end(_OVER_LIMIT, answer.status)
+    return state.failed(Answer(WHEN_REDEEMING.get(answer.status, answer.status)))
 
 
-def _refuse(at: MenuState, _: str) -> Asking[Mark]:
-    return _done(at, asks.AskDeclineRequest(int(at.place.given[0])), N_("Request declined. Nothing was paid."))
+def _refuse(state: MenuState, _: str) -> Asking[Mark]:
+    return _done(state, asks.AskDeclineRequest(int(state.place.given[0])), N_("Request declined. Nothing was paid."))
 
 
-def _lock(at: MenuState, pin: str) -> Asking[Mark]:
-    ask = asks.AskBlock(payee_of(at.place.given[0], at.words.currency), pin, at.step)
-    mark = yield from _done(at, ask, LOCKED)
-    is_other = normalised(ask.number, at.words.currency.letters) != at.phone.number  # A blocked phone has no menu.
+def _lock(state: MenuState, pin: str) -> Asking[Mark]:
+    ask = asks.AskBlock(payee_of(state.place.given[0], state.words.currency), pin, state.step)
+    mark = yield from _done(state, ask, LOCKED)
+    is_other = (
+        normalised(ask.number, state.words.currency.letters) != state.phone.number
+    )  # A blocked phone has no menu.
     is_blocked = isinstance(mark, InputResult) and mark.outcome == "ok"
-    if is_other and is_blocked and (hint := (yield from fraud_reports.after_block(at))):
-        return InputResult(f"{at.words.say(LOCKED)} {hint}", outcome="ok")
+    if is_other and is_blocked and (hint := (yield from fraud_reports.after_block(state))):
+        return InputResult(f"{state.words.say(LOCKED)} {hint}", outcome="ok")
     return mark
 
 
-def _ask_for_payment(at: MenuState, pin: str) -> Asking[Mark]:
-    (number, amount), currency = at.place.given, at.words.currency
+def _ask_for_payment(state: MenuState, pin: str) -> Asking[Mark]:
+    (number, amount), currency = state.place.given, state.words.currency
     # Only a wrong PIN changes the request's ID. After an unknown outcome, an invalid input may precede the right PIN.
-    step = at.screen + sum(isinstance(one, WrongPin) for one in at.path[at.screen :])
+    step = state.screen + sum(isinstance(one, WrongPin) for one in state.path[state.screen :])
     ask = asks.AskForPayment(pin, payee_of(number, currency), typed_minor(amount, currency), step)
-    return _done(at, ask, N_("Payment request sent to the customer."))
+    return _done(state, ask, N_("Payment request sent to the customer."))
 
 
-def _check_id(at: MenuState, pin: str) -> Asking[Mark]:
-    number, id_number = at.place.given
-    ask = asks.AskCheckCustomer(payee_of(number, at.words.currency), id_number, pin, at.step)
-    return _done(at, ask, N_("The ID matches. Ask the customer to withdraw again now. Give no cash until we confirm."))
+def _check_id(state: MenuState, pin: str) -> Asking[Mark]:
+    number, id_number = state.place.given
+    ask = asks.AskCheckCustomer(payee_of(number, state.words.currency), id_number, pin, state.step)
+    return _done(
+        state, ask, N_("The ID matches. Ask the customer to withdraw again now. Give no cash until we confirm.")
+    )
 
 
-def _own_limit(at: MenuState, pin: str) -> Asking[Mark]:
-    words, given = at.words, at.place.given
-    wanted_minor = None if at.place.node is j.SHOW_LIMIT else typed_minor(given[0], words.currency) if given else 0
-    answer = yield asks.AskOwnLimit(wanted_minor, pin, at.step)
+def _own_limit(state: MenuState, pin: str) -> Asking[Mark]:
+    words, given = state.words, state.place.given
+    wanted_minor = None if state.place.node is j.SHOW_LIMIT else typed_minor(given[0], words.currency) if given else 0
+    answer = yield asks.AskOwnLimit(wanted_minor, pin, state.step)
     if answer.status != "ok":
-        return at.failed(answer, changes=wanted_minor is not None)
+        return state.failed(answer, changes=wanted_minor is not None)
     now, later = (
         words.currency.text(one) if one else words(N_("no limit")) for one in (answer.limit_minor, answer.amount_minor)
     )
     sentence = N_("Your limit: {limit}. From {until}: {amount}.") if answer.until_ns else N_("Your limit: {limit}.")
-    return at.end(sentence, limit=now, amount=later, until=words.end_of_wait(answer.until_ns))
+    return state.end(sentence, limit=now, amount=later, until=words.end_of_wait(answer.until_ns))
 
 
-def _forget_biller(at: MenuState, _: str) -> Asking[Mark]:
-    paybill, _, reference = at.place.given[0].partition(" ")
-    return _done(at, asks.AskForgetBiller(paybill, reference), N_("The saved bill was removed."))
+def _forget_biller(state: MenuState, _: str) -> Asking[Mark]:
+    paybill, _, reference = state.place.given[0].partition(" ")
+    return _done(state, asks.AskForgetBiller(paybill, reference), N_("The saved bill was removed."))
 
 
-def _stop(at: MenuState, number: str) -> Asking[Mark]:
+def _stop(state: MenuState, number: str) -> Asking[Mark]:
     answer = yield asks.AskStopNumbered(int(number))
     if answer.status == "original_not_found":
-        return InputResult(at.words(at.place.field.complaint), at.accepted)
-    return paying.stopped(at, answer)
+        return InputResult(state.words(state.place.field.complaint), state.accepted)
+    return paying.stopped(state, answer)
 
 
 _SERVICES: Mapping[Journey | Menu, Service] = {

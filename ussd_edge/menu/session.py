@@ -99,9 +99,9 @@ class Progress(Struct, gc=False):
     _state: MenuState | None = None
     _hash: int = 0
 
-    def save(self, at: MenuState) -> None:
-        self._state = replace(at, inputs=(), path=at.path.copy())
-        self._hash = hash((at.may_be_resumed, *at.inputs[: len(at.path)]))
+    def save(self, state: MenuState) -> None:
+        self._state = replace(state, inputs=(), path=state.path.copy())
+        self._hash = hash((state.may_be_resumed, *state.inputs[: len(state.path)]))
 
     def resume(self, inputs: Sequence[Input], phone: Phone, is_resumed: bool) -> MenuState:
         """Return the saved state if the inputs continue it, and otherwise the state before the first input."""
@@ -117,240 +117,243 @@ def run_menu(
     inputs: Sequence[Input], phone: Phone, *, is_resumed: bool = False, progress: Progress | None = None
 ) -> Asking[Screen]:
     """Return the screen for these inputs. The generator yields the queries that must be answered first."""
-    at = yield from read_inputs(inputs, phone, is_resumed, progress)
-    return screen_of(at, (yield from _view(at)))
+    state = yield from read_inputs(inputs, phone, is_resumed, progress)
+    return screen_of(state, (yield from _view(state)))
 
 
 def read_inputs(
     inputs: Sequence[Input], phone: Phone, is_resumed: bool = False, progress: Progress | None = None
 ) -> Asking[MenuState]:
     progress = progress or Progress()
-    at = progress.resume(inputs, phone, is_resumed)
-    unread = inputs[len(at.path) :]
+    state = progress.resume(inputs, phone, is_resumed)
+    unread = inputs[len(state.path) :]
     for raw in unread:
         if len(inputs) > INPUTS_MAX or (type(raw) is str and len(raw) > INPUT_CHARACTERS_MAX):
-            at, unread = initial_state(phone, inputs), inputs
-            at.ending = at.end(texts.TOO_LONG, "too_long")
+            state, unread = initial_state(phone, inputs), inputs
+            state.ending = state.end(texts.TOO_LONG, "too_long")
             break
     for raw in unread:
-        if at.ending is None:
-            was_provisional = at.is_provisional
-            at.path.append(raw)
-            yield from _read(at, raw)
+        if state.ending is None:
+            was_provisional = state.is_provisional
+            state.path.append(raw)
+            yield from _read(state, raw)
             # The verdict on a wrong PIN is final, so the ledger need not be asked for it again.
-            if at.is_provisional and type(at.path[-1]) is WrongPin:
-                at.is_provisional = was_provisional
-            if not at.is_provisional and at.ending is None:
-                if at.place.is_last:
-                    at.order()  # so that the PIN's step finds the order in the saved state
-                progress.save(at)
-        elif at.continues_after(at.ending):
-            at.path.append("")
-            at.page += 1
-    return at
+            if state.is_provisional and type(state.path[-1]) is WrongPin:
+                state.is_provisional = was_provisional
+            if not state.is_provisional and state.ending is None:
+                if state.place.is_last:
+                    state.order()  # so that the PIN's step finds the order in the saved state
+                progress.save(state)
+        elif state.continues_after(state.ending):
+            state.path.append("")
+            state.page += 1
+    return state
 
 
-def screen_of(at: MenuState, view: View) -> Screen:
-    pages, page = at.pages(view), at.page
+def screen_of(state: MenuState, view: View) -> Screen:
+    pages, page = state.pages(view), state.page
     if view.ends:
         page = min(page, len(pages) - 1)
-    elif page and len(pages) == 1 and not at.notice:
-        pages = at.pages(replace(view, lines=(at.words.complaint(at.place.field.complaint), *view.lines)))
+    elif page and len(pages) == 1 and not state.notice:
+        pages = state.pages(replace(view, lines=(state.words.complaint(state.place.field.complaint), *view.lines)))
         page -= 1
     page %= len(pages)
     if view.ends:
-        outcome, recap = "continue" if page else view.outcome, _recap(at)
-        return Screen(pages[page], page == len(pages) - 1, outcome, tuple(at.path), at.language, 0, recap)
-    expected = _expected(at) if at.phone.repeats_need_zero else fields.CHOICE
-    return Screen(pages[page], False, view.outcome, tuple(at.path), at.language, _depth(at), _recap(at), expected)
+        outcome, recap = "continue" if page else view.outcome, _recap(state)
+        return Screen(pages[page], page == len(pages) - 1, outcome, tuple(state.path), state.language, 0, recap)
+    expected = _expected(state) if state.phone.repeats_need_zero else fields.CHOICE
+    return Screen(
+        pages[page], False, view.outcome, tuple(state.path), state.language, _depth(state), _recap(state), expected
+    )
 
 
-def _expected(at: MenuState) -> fields.Field:
-    if at.permit:
+def _expected(state: MenuState) -> fields.Field:
+    if state.permit:
         return fields.PIN
-    return at.place.field_at(at.offer.field_index) if at.offer and at.offer.refusal else at.place.field
+    return state.place.field_at(state.offer.field_index) if state.offer and state.offer.refusal else state.place.field
 
 
-def _recap(at: MenuState) -> str:
-    if at.ending is not None:
-        return at.ending.recap
-    return at.words(texts.NOT_PAID) if at.permit and at.order() else ""
+def _recap(state: MenuState) -> str:
+    if state.ending is not None:
+        return state.ending.recap
+    return state.words(texts.NOT_PAID) if state.permit and state.order() else ""
 
 
-def _depth(at: MenuState) -> int:
+def _depth(state: MenuState) -> int:
     """Return how many inputs would be lost if the session dropped here, or 0 if it is not to be resumed.
 
     Choosing a new PIN is never resumed, because somebody else may dial next.
     """
-    is_under_way = at.place.given or at.place.field is fields.OLD_PIN  # a balance enquiry is not worth resuming
-    return len(at.accepted) if is_under_way and not at.permit else 0
+    is_under_way = state.place.given or state.place.field is fields.OLD_PIN  # a balance enquiry is not worth resuming
+    return len(state.accepted) if is_under_way and not state.permit else 0
 
 
-def _read(at: MenuState, raw: Input) -> Asking[None]:
-    text, page, at.page, at.paid = text_of(raw), at.page, 0, None
-    is_last = at.place.is_last
-    order = None if at.permit or not is_last else (yield from quoting.shown_order(at))
-    if at.phone.repeats_need_zero and _ZERO_AND_PIN.fullmatch(text) and _expected(at) is fields.PIN:
+def _read(state: MenuState, raw: Input) -> Asking[None]:
+    text, page, state.page, state.paid = text_of(raw), state.page, 0, None
+    is_last = state.place.is_last
+    order = None if state.permit or not is_last else (yield from quoting.shown_order(state))
+    if state.phone.repeats_need_zero and _ZERO_AND_PIN.fullmatch(text) and _expected(state) is fields.PIN:
         text = text[1:]  # the screen may have asked for the 0 on an earlier page
     if not isinstance(raw, str):
-        if isinstance(raw, InputResult) or at.place.field.is_secret:
-            at.follow(raw)
-    elif is_last and menus.acts_without_pin(at) and (yield AskProfile()).profile.is_blocked:
-        at.follow(at.end(texts.LOCKED, menus.BLOCKED))
+        if isinstance(raw, InputResult) or state.place.field.is_secret:
+            state.follow(raw)
+    elif is_last and menus.acts_without_pin(state) and (yield AskProfile()).profile.is_blocked:
+        state.follow(state.end(texts.LOCKED, menus.BLOCKED))
     elif text == HOME:
-        at.depends_on_offer = False
-        at.go(())
-    elif at.is_ambiguous:
-        at.reject(listings.NO_LIST)
+        state.depends_on_offer = False
+        state.go(())
+    elif state.is_ambiguous:
+        state.reject(listings.NO_LIST)
     elif text == BACK:
-        _back(at)
-    elif order is not None and not (yield from quoting.is_input_readable(at, order, text)):
-        at.follow(at.lost())
-    elif text == NEXT and (yield from _turns_page(at)):
-        at.page = page + 1
-    elif order is not None and paying.is_too_early(at, text, page):
-        at.page, at.path[-1] = page + 1, NEXT
-    elif at.permit:
-        yield from identity.take_new_pin(at, text)
+        _back(state)
+    elif order is not None and not (yield from quoting.is_input_readable(state, order, text)):
+        state.follow(state.lost())
+    elif text == NEXT and (yield from _turns_page(state)):
+        state.page = page + 1
+    elif order is not None and paying.is_too_early(state, text, page):
+        state.page, state.path[-1] = page + 1, NEXT
+    elif state.permit:
+        yield from identity.take_new_pin(state, text)
     elif order is not None:
-        yield from paying.take(at, order, text)
+        yield from paying.take(state, order, text)
     else:
-        yield from _take(at, text)
+        yield from _take(state, text)
 
 
-def _back(at: MenuState) -> None:
-    if at.permit:
-        at.go(at.accepted)
-    elif at.question is not None:
-        at.follow(replace(at.end(texts.NOT_PAID, "not_paid"), recap=at.words(texts.NOT_PAID)))
-    elif at.is_stoppable or not at.accepted:
-        at.follow(at.end(texts.GOODBYE, "exit"))
+def _back(state: MenuState) -> None:
+    if state.permit:
+        state.go(state.accepted)
+    elif state.question is not None:
+        state.follow(replace(state.end(texts.NOT_PAID, "not_paid"), recap=state.words(texts.NOT_PAID)))
+    elif state.is_stoppable or not state.accepted:
+        state.follow(state.end(texts.GOODBYE, "exit"))
     else:
-        at.go(at.accepted[:-1])
+        state.go(state.accepted[:-1])
 
 
-def _turns_page(at: MenuState) -> Asking[bool]:
+def _turns_page(state: MenuState) -> Asking[bool]:
     """Return whether `98` turns the page here. It may instead be an amount, an account number or a request's number."""
-    expected = _expected(at)
+    expected = _expected(state)
     if expected is fields.REQUEST:
-        return int(NEXT) not in (yield from listings.request_numbers(at))
-    return not expected.accepts(NEXT, at.words.currency)
+        return int(NEXT) not in (yield from listings.request_numbers(state))
+    return not expected.accepts(NEXT, state.words.currency)
 
 
-def _take(at: MenuState, text: str) -> Asking[None]:
+def _take(state: MenuState, text: str) -> Asking[None]:
     """Handle an input anywhere but at a payment's confirmation screen."""
-    place = at.place
-    read = at.words.layout.read(place, text, at.words.currency)
+    place = state.place
+    read = state.words.layout.read(place, text, state.words.currency)
     if read is None:
-        yield from _take_other(at, text)
+        yield from _take_other(state, text)
     elif place.field is fields.LANGUAGE:
-        chosen = at.words.layout.languages[int(read) - 1]
-        at.speak(chosen if chosen in at.phone.words_of else at.language)
-        at.go(())
+        chosen = state.words.layout.languages[int(read) - 1]
+        state.speak(chosen if chosen in state.phone.words_of else state.language)
+        state.go(())
     elif place.is_last:
-        yield from at.settle(read, services.do(at, read))
-    elif at.digest and (yield AskDigest(read)).digest == at.digest:
+        yield from state.settle(read, services.do(state, read))
+    elif state.digest and (yield AskDigest(read)).digest == state.digest:
         warning = texts.MAY_BE_THE_PIN if place.field is fields.AMOUNT else N_("Do not enter your PIN here.")
-        at.follow(InputResult(at.words(warning), at.accepted, digest=at.digest))
+        state.follow(InputResult(state.words(warning), state.accepted, digest=state.digest))
     elif place.node in identity.REGISTRATION_JOURNEYS:
-        yield from at.settle(read, identity.check_registration(at, read))
+        yield from state.settle(read, identity.check_registration(state, read))
     elif place.field in CHECKED_FIELDS:
-        yield from _take_choice(at, read)
+        yield from _take_choice(state, read)
     else:
-        at.go((*at.accepted, read))
+        state.go((*state.accepted, read))
 
 
-def _take_choice(at: MenuState, text: str) -> Asking[None]:
+def _take_choice(state: MenuState, text: str) -> Asking[None]:
     """Handle a well-formed input for one of CHECKED_FIELDS."""
-    accepted = (*at.accepted, text)
-    if at.place.node in _LISTED:
-        yield from at.settle(text, _chosen(at, text))
-    elif at.place.field is journeys.FIRST_DAY:
-        yield from at.settle(text, standing_orders.check(at, text))
-    elif at.place.field is fields.VICTIM and text == fields.USUAL:
-        yield from at.settle(text, fraud_reports.choose_own_number(at))
+    accepted = (*state.accepted, text)
+    if state.place.node in _LISTED:
+        yield from state.settle(text, _chosen(state, text))
+    elif state.place.field is journeys.FIRST_DAY:
+        yield from state.settle(text, standing_orders.check(state, text))
+    elif state.place.field is fields.VICTIM and text == fields.USUAL:
+        yield from state.settle(text, fraud_reports.choose_own_number(state))
     else:
-        at.go(accepted)  # a payment's quote or the report checks it
-    if at.accepted == accepted:
-        at.path[-1] = text  # a mark would make the path look as if it had reached a PIN
+        state.go(accepted)  # a payment's quote or the report checks it
+    if state.accepted == accepted:
+        state.path[-1] = text  # a mark would make the path look as if it had reached a PIN
 
 
-def _chosen(at: MenuState, text: str) -> Asking[Mark]:
+def _chosen(state: MenuState, text: str) -> Asking[Mark]:
     """Decide on a choice. If later inputs exist, the first decision is lost and the list may have changed since."""
-    accepted, currency = (*at.accepted, text), at.words.currency
-    then = at.words.layout.place_of(accepted)
-    if then.is_last and any(then.field.accepts(one, currency) for one in at.ahead[:1]):
+    accepted, currency = (*state.accepted, text), state.words.currency
+    then = state.words.layout.place_of(accepted)
+    if then.is_last and any(then.field.accepts(one, currency) for one in state.ahead[:1]):
         return InputResult(accepted=accepted)  # the action itself may have removed the number from the list
-    listed = yield from _LISTED[at.place.node](at)
+    listed = yield from _LISTED[state.place.node](state)
     if listed and int(text) not in listed:
-        return InputResult(at.words(texts.NOT_A_CHOICE), at.accepted)
-    may_be_replaced = then.is_last and any(one in map(str, listed) for one in at.ahead)
-    return at.lost() if may_be_replaced else InputResult(accepted=accepted)
+        return InputResult(state.words(texts.NOT_A_CHOICE), state.accepted)
+    may_be_replaced = then.is_last and any(one in map(str, listed) for one in state.ahead)
+    return state.lost() if may_be_replaced else InputResult(accepted=accepted)
 
 
-def _take_other(at: MenuState, text: str) -> Asking[None]:
+def _take_other(state: MenuState, text: str) -> Asking[None]:
     """Handle an input that the field rejects, but that its screen may have offered as a key."""
-    place = at.place
+    place = state.place
     if listings.is_key(place.field, text):
-        yield from listings.choose(at, text)
-    elif not at.accepted and fields.OWN_ID_NUMBER.accepts(text, at.words.currency):
-        yield from at.settle(text, identity.first_pin_by_id(at, text))
+        yield from listings.choose(state, text)
+    elif not state.accepted and fields.OWN_ID_NUMBER.accepts(text, state.words.currency):
+        yield from state.settle(text, identity.first_pin_by_id(state, text))
     elif place.node is journeys.PIN_FORGOTTEN and text == identity.CANCEL_PIN_RESET:
-        at.go(at.words.layout.path_to(journeys.NOT_ME))  # confirm first, because cancelling a reset bars the next one
-    elif text == CONTINUE and all(text_of(one) == NEXT for one in at.path[:-1]):
-        yield from _refuse_continue(at)
+        # Confirm first, because cancelling a reset bars the next one.
+        state.go(state.words.layout.path_to(journeys.NOT_ME))
+    elif text == CONTINUE and all(text_of(one) == NEXT for one in state.path[:-1]):
+        yield from _refuse_continue(state)
     else:
-        at.reject(place.field.complaint)
+        state.reject(place.field.complaint)
 
 
-def _refuse_continue(at: MenuState) -> Asking[None]:
+def _refuse_continue(state: MenuState) -> Asking[None]:
     """Handle CONTINUE at the main menu when no offer to resume is known.
 
     The offer may have been accepted and then lost from the store, and the following inputs would then be an amount or a
     PIN, not menu keys. So the session continues only if the main menu is known to have been shown again.
     """
-    refused = yield AskOffer(at.step, CONTINUE, Offer() if at.is_newest else None)
-    if at.is_newest or refused.offer is not None:
-        at.may_be_resumed = True
-        at.reject(texts.NOT_A_CHOICE)
+    refused = yield AskOffer(state.step, CONTINUE, Offer() if state.is_newest else None)
+    if state.is_newest or refused.offer is not None:
+        state.may_be_resumed = True
+        state.reject(texts.NOT_A_CHOICE)
     else:
-        at.follow(at.lost())
+        state.follow(state.lost())
 
 
-def _view(at: MenuState) -> Asking[View]:
-    place = at.place
-    if at.ending is not None:
-        return last_view(at.ending.text, at.ending.outcome)
-    if at.permit:
-        return identity.view_new_pin(at)
+def _view(state: MenuState) -> Asking[View]:
+    place = state.place
+    if state.ending is not None:
+        return last_view(state.ending.text, state.ending.outcome)
+    if state.permit:
+        return identity.view_new_pin(state)
     # A send reads no profile for this check. It is checked only if it gets no list of payees, or a quote without a
     # name.
-    if place.node is not journeys.SEND and (locked := (yield from menus.locked(at))) is not None:
+    if place.node is not journeys.SEND and (locked := (yield from menus.locked(state))) is not None:
         return locked
     if isinstance(place.node, Menu):
-        return (yield from menus.view(at, place.node))
-    if place.is_last and (order := at.order()) is not None:
-        return (yield from _payment_view(at, order))
+        return (yield from menus.view(state, place.node))
+    if place.is_last and (order := state.order()) is not None:
+        return (yield from _payment_view(state, order))
     if place.node in standing_orders.JOURNEYS:
-        return (yield from standing_orders.view(at))
+        return (yield from standing_orders.view(state))
     if place.node in consents.JOURNEYS:
-        return (yield from consents.view(at))
+        return (yield from consents.view(state))
     if place.node in save_and_borrow.SAVINGS_JOURNEYS:
-        return (yield from save_and_borrow.savings_view(at))
+        return (yield from save_and_borrow.savings_view(state))
     if place.field in listings.LISTED:
-        return (yield from listings.view(at))
+        return (yield from listings.view(state))
     if place.node in fraud_reports.JOURNEYS:
-        return (yield from fraud_reports.view(at))
-    barred = yield from menus.barred(at)
-    return barred or ((yield from services.view(at)) if place.is_last else at.asking(place.field, at.notice))
+        return (yield from fraud_reports.view(state))
+    barred = yield from menus.barred(state)
+    return barred or ((yield from services.view(state)) if place.is_last else state.asking(place.field, state.notice))
 
 
-def _payment_view(at: MenuState, order: Order) -> Asking[View]:
-    view = yield from paying.view(at, order)
-    if view.ends or (at.place.form[0], view.outcome) not in _NOT_LISTED:
+def _payment_view(state: MenuState, order: Order) -> Asking[View]:
+    view = yield from paying.view(state, order)
+    if view.ends or (state.place.form[0], view.outcome) not in _NOT_LISTED:
         return view
     # The customer cannot know the right number without the list, so show it again. A correction accepts the ledger's
     # numbers, not list keys.
-    place = at.words.layout.place_of(at.filled_in[:-1])
-    before = replace(at, place=place, notice=view.lines[0], is_list_lost=not order.request)
+    place = state.words.layout.place_of(state.filled_in[:-1])
+    before = replace(state, place=place, notice=view.lines[0], is_list_lost=not order.request)
     return replace((yield from listings.view(before)), outcome=view.outcome)

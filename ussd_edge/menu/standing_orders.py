@@ -50,77 +50,78 @@ _REFUSALS = {
 }
 
 
-def view(at: MenuState) -> Asking[View]:
-    words, place = at.words, at.place
-    if (barred := (yield from menus.barred(at))) is not None:
+def view(state: MenuState) -> Asking[View]:
+    words, place = state.words, state.place
+    if (barred := (yield from menus.barred(state))) is not None:
         return barred
-    if at.tries_left is not None:
-        return at.view(words.wrong_pin(at.tries_left), words(place.field.prompt), outcome="pin_wrong")
+    if state.tries_left is not None:
+        return state.view(words.wrong_pin(state.tries_left), words(place.field.prompt), outcome="pin_wrong")
     if place.node not in _KINDS:
-        return (yield from _of_existing(at))
+        return (yield from _of_existing(state))
     if place.field is j.FREQUENCY:
-        return at.view(words(j.FREQUENCY.prompt), *(f"{key} {words(one[0])}" for key, one in _FREQUENCIES.items()))
+        return state.view(words(j.FREQUENCY.prompt), *(f"{key} {words(one[0])}" for key, one in _FREQUENCIES.items()))
     if not place.is_last:
-        return at.asking(place.field, at.notice)
-    answer = yield asks.AskQuoteStandingOrder(_typed(at))
+        return state.asking(place.field, state.notice)
+    answer = yield asks.AskQuoteStandingOrder(_typed(state))
     if answer.status == "ok":
-        return (yield from _confirmation(at, answer.standing_orders[0]))
+        return (yield from _confirmation(state, answer.standing_orders[0]))
     is_without_savings = answer.status == "payee_not_found" and place.node is j.ORDER_TO_SAVINGS
     text = words(N_("Open a savings account first.")) if is_without_savings else _refusal(words, answer)
     return last_view(text, answer.status)
 
 
-def numbers(at: MenuState) -> Asking[list[int]]:
+def numbers(state: MenuState) -> Asking[list[int]]:
     answer = yield asks.AskStandingOrders()
-    return [one.number for one in answer.standing_orders if one.state in _LISTED[at.place.node]]
+    return [one.number for one in answer.standing_orders if one.state in _LISTED[state.place.node]]
 
 
-def check(at: MenuState, day: str) -> Asking[Mark]:
+def check(state: MenuState, day: str) -> Asking[Mark]:
     """Accept a new order's last field, or go back to the payee or the amount if the ledger refuses it."""
-    answer, start = (yield asks.AskQuoteStandingOrder(_typed(at, day))), len(at.accepted) - len(at.place.given)
+    answer, start = (yield asks.AskQuoteStandingOrder(_typed(state, day))), len(state.accepted) - len(state.place.given)
     if answer.status in quoting.OF_AMOUNT:
-        return InputResult(_refusal(at.words, answer), at.accepted[: start + at.place.form.index(fields.AMOUNT)])
-    if answer.status in _OF_PAYEE and at.place.node is not j.ORDER_TO_SAVINGS:
-        return InputResult(_refusal(at.words, answer), at.accepted[:start])
-    return InputResult(accepted=(*at.accepted, day))
+        before_amount = state.accepted[: start + state.place.form.index(fields.AMOUNT)]
+        return InputResult(_refusal(state.words, answer), before_amount)
+    if answer.status in _OF_PAYEE and state.place.node is not j.ORDER_TO_SAVINGS:
+        return InputResult(_refusal(state.words, answer), state.accepted[:start])
+    return InputResult(accepted=(*state.accepted, day))
 
 
 def _refusal(words: Words, answer: Answer) -> str:
     return words(_REFUSALS[answer.status]) if answer.status in _REFUSALS else refused(words, answer)
 
 
-def _typed(at: MenuState, *newest: str) -> pb.Terms:
-    *payee, amount, frequency, day = *at.place.given, *newest
+def _typed(state: MenuState, *newest: str) -> pb.Terms:
+    *payee, amount, frequency, day = *state.place.given, *newest
     number, reference, *_ = *payee, "", ""
     _, days, months = _FREQUENCIES[frequency]
-    currency = at.words.currency
+    currency = state.words.currency
     return pb.Terms(
-        kind=_KINDS[at.place.node], payee=number.replace(" ", ""), reference=reference, currency=currency.letters,
+        kind=_KINDS[state.place.node], payee=number.replace(" ", ""), reference=reference, currency=currency.letters,
         amount_minor=typed_minor(amount, currency), every_days=days, every_months=months, day_of_month=int(day),
     )  # fmt: skip
 
 
-def _of_existing(at: MenuState) -> Asking[View]:
-    words, place, answer = at.words, at.place, (yield asks.AskStandingOrders())
+def _of_existing(state: MenuState) -> Asking[View]:
+    words, place, answer = state.words, state.place, (yield asks.AskStandingOrders())
     if answer.status != "ok":
         return last_view(words(texts.BUSY_READING), answer.status)
     listed = [one for one in answer.standing_orders if one.state in _LISTED[place.node]]
     if not place.given and listed:
-        return at.view(*(_line(words, one) for one in listed), prompt=words(place.field.prompt))
+        return state.view(*(_line(words, one) for one in listed), prompt=words(place.field.prompt))
     chosen = next((one for one in listed if (str(one.number),) == place.given), None)
     if chosen is None:
         return last_view(words(_NONE), "request_not_found" if place.given else "ok")
     if place.node is j.RESUME_ORDER:
-        return (yield from _confirmation(at, chosen))
+        return (yield from _confirmation(state, chosen))
     question = N_("Pause it?") if place.node is j.PAUSE_ORDER else N_("Cancel it?")
-    return at.view(described(words, chosen), words(question), words(place.field.prompt))
+    return state.view(described(words, chosen), words(question), words(place.field.prompt))
 
 
 def _line(words: Words, order: pb.StandingOrder) -> str:
     terms = order.terms
     name = words.name(order.payee_name, terms.payee, LISTED_NAME_SEPTETS_MAX) if terms.payee else words(MY_SAVINGS)
-    state = words(_STATES[order.state]) if order.state in _STATES else ""
-    return f"{order.number}: {name} {words.currency.plain(terms.amount_minor)} {state}".rstrip()
+    label = words(_STATES[order.state]) if order.state in _STATES else ""
+    return f"{order.number}: {name} {words.currency.plain(terms.amount_minor)} {label}".rstrip()
 
 
 def described(words: Words, order: pb.StandingOrder) -> str:
@@ -155,32 +156,34 @@ def _how_often(terms: pb.Terms) -> str:
     return N_("Once, on {start}.")
 
 
-def _about(at: MenuState) -> str:
-    return "\n".join(("standing order", *at.accepted))
+def _about(state: MenuState) -> str:
+    return "\n".join(("standing order", *state.accepted))
 
 
-def _confirmation(at: MenuState, order: pb.StandingOrder) -> Asking[View]:
-    offer = Offer(described(at.words, order), quote_digest=order.quote_digest)
-    if (shown := (yield asks.AskOffer(at.screen, _about(at), offer)).offer) is None:
-        return last_view(at.words(texts.BUSY_READING), NOT_APPLIED)
-    return at.view(shown.text, prompt=at.words(at.place.field.prompt))
+def _confirmation(state: MenuState, order: pb.StandingOrder) -> Asking[View]:
+    offer = Offer(described(state.words, order), quote_digest=order.quote_digest)
+    if (shown := (yield asks.AskOffer(state.screen, _about(state), offer)).offer) is None:
+        return last_view(state.words(texts.BUSY_READING), NOT_APPLIED)
+    return state.view(shown.text, prompt=state.words(state.place.field.prompt))
 
 
-def do(at: MenuState, typed: str) -> Asking[Mark]:
+def do(state: MenuState, typed: str) -> Asking[Mark]:
     """Carry out the journey's last input, which is the PIN or a yes."""
-    node, first = at.place.node, at.place.given[0]
+    node, first = state.place.node, state.place.given[0]
     if node in (j.PAUSE_ORDER, j.CANCEL_ORDER):
         answer = yield asks.AskChangeStandingOrder(int(first), _PAUSED if node is j.PAUSE_ORDER else _CANCELLED)
-    elif (offer := (yield from at.recall(_about(at)))) is None:
-        return at.lost()
+    elif (offer := (yield from state.recall(_about(state)))) is None:
+        return state.lost()
     elif node is j.RESUME_ORDER:
-        answer = yield asks.AskChangeStandingOrder(int(first), _ACTIVE, typed, at.screen, offer.quote_digest)
+        answer = yield asks.AskChangeStandingOrder(int(first), _ACTIVE, typed, state.screen, offer.quote_digest)
     else:
-        answer = yield asks.AskCreateStandingOrder(_typed(at), typed, at.screen, offer.quote_digest)
+        answer = yield asks.AskCreateStandingOrder(_typed(state), typed, state.screen, offer.quote_digest)
+    if answer.status in _REFUSALS:
+        return state.end(_REFUSALS[answer.status], answer.status)
     if answer.status != "ok":
-        return at.end(_REFUSALS[answer.status], answer.status) if answer.status in _REFUSALS else at.failed(answer)
+        return state.failed(answer)
     order = answer.standing_orders[0]
     if order.state == _ACTIVE:
-        return at.done(N_("Standing order {number} is active. You will get an SMS."), number=order.number)
+        return state.done(N_("Standing order {number} is active. You will get an SMS."), number=order.number)
     is_over = order.state in (_CANCELLED, pb.ORDER_STATE_ENDED)
-    return at.end(_IS_CANCELLED if is_over else _IS_PAUSED, number=order.number)
+    return state.end(_IS_CANCELLED if is_over else _IS_PAUSED, number=order.number)
