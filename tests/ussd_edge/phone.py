@@ -6,6 +6,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from hashlib import sha256
 
+from kibubu.customers.v1.customers_pb2 import CheckPinRequest, SetPinRequest
+from kibubu.payments.v1.payments_pb2 import BlockAccountRequest, ChangePinRequest, RecentPayment, RequestPaymentRequest
 from msgspec.structs import replace
 
 from kibubu_client.currencies import CURRENCIES
@@ -14,17 +16,14 @@ from node.storage.tariff_files import load_tariffs
 from ussd_edge.catalogues import load_words
 from ussd_edge.gateways import GATEWAYS
 from ussd_edge.menu import texts
-from ussd_edge.menu.answers import CHALLENGED, STOPPABLE, WAS_STOPPED, Answer, ListItem, Offer, Profile, StatementLine
+from ussd_edge.menu.answers import CHALLENGED, STOPPABLE, WAS_STOPPED, Answer, ListItem, Offer, Profile
 from ussd_edge.menu.asks import (
     Ask,
     AskAnswerChallenge,
     AskBalance,
-    AskBlock,
-    AskChangePin,
-    AskCheckPin,
+    AskCall,
     AskDeclineRequest,
     AskDigest,
-    AskForPayment,
     Asking,
     AskOffer,
     AskOfHint,
@@ -34,7 +33,6 @@ from ussd_edge.menu.asks import (
     AskPaymentState,
     AskQuote,
     AskReturnable,
-    AskSetPin,
     AskStop,
     AskStopNumbered,
     AskStoppable,
@@ -107,16 +105,8 @@ class SmallLedger:
             )
         if isinstance(ask, AskDeclineRequest):
             return Answer("ok" if ask.request in (5, 7) else "request_not_found")
-        if isinstance(ask, AskChangePin | AskBlock):
-            what = "block" if isinstance(ask, AskBlock) else "change"
-            return self._once(f"{ask.step} {what}", lambda: self._try_pin(ask.pin) or Answer("ok"))
-        if isinstance(ask, AskCheckPin):
-            return self._once(f"{ask.step} check", lambda: self._try_pin(ask.pin) or Answer("ok", permit="permit"))
-        if isinstance(ask, AskSetPin):
-            return Answer("new_pin_too_easy" if ask.new_pin == "1111" else "ok")
-        if isinstance(ask, AskForPayment):
-            known = Answer("ok" if ask.payer == "0712000002" else "payer_not_found")
-            return self._once(f"{ask.step} ask", lambda: self._try_pin(ask.pin) or known)
+        if isinstance(ask, AskCall):
+            return self._call(ask)
         if isinstance(ask, AskAnswerChallenge):
             return self._now(self._answered(ask))
         if isinstance(ask, AskPaymentState | AskStop | AskStoppable | AskStopNumbered):
@@ -126,6 +116,20 @@ class SmallLedger:
         if not isinstance(ask, AskBalance):
             return Answer("not_applied")
         return self._once(f"{ask.step} balance", lambda: self._decide(ask))
+
+    def _call(self, ask: AskCall) -> Answer:
+        match ask.request:
+            case ChangePinRequest() | BlockAccountRequest():
+                answer = Answer("ok")
+            case CheckPinRequest():
+                answer = Answer("ok", permit="permit")
+            case RequestPaymentRequest(payer_msisdn=payer):
+                answer = Answer("ok" if payer == "0712000002" else "payer_not_found")
+            case SetPinRequest(new_pin=new_pin):
+                return Answer("new_pin_too_easy" if new_pin == "1111" else "ok")
+            case _:
+                return Answer("not_applied")
+        return self._once(f"{ask.step} {ask.purpose}", lambda: self._try_pin(ask.request.pin) or answer)
 
     def _now(self, told: Answer) -> Answer:
         """What the ledger says of a payment by now."""
@@ -225,7 +229,8 @@ class SmallLedger:
         if wrong is not None:
             return wrong
         if isinstance(ask, AskBalance):
-            recent = (StatementLine(1_795_600_000_000_000_000, -50_700, "Otieno"),) if ask.recent else ()
+            line = RecentPayment(timestamp_ns=_QUOTED_AT_NS, amount_minor=-50_700, other_name="Otieno")
+            recent = (line,) if ask.recent else ()
             return Answer("ok", balance_minor=self.balance_minor, available_minor=self.balance_minor, recent=recent)
         if ask.order.payee == ASKED_ABOUT:
             return Answer(CHALLENGED, question=self.question)

@@ -11,14 +11,14 @@ from dataclasses import dataclass, field
 from typing import Any, TypeVar, get_args
 
 from kibubu_client import InvalidRequestError, NotAppliedError, UnknownOutcomeError
-from ussd_edge.ledger import account, products
+from ussd_edge.ledger import account, calls
 from ussd_edge.ledger.caches import InstitutionCache, PhoneReader
 from ussd_edge.ledger.payments import PaymentAnswers
 from ussd_edge.limits import HINT_DEADLINE_S
 from ussd_edge.lockstep import NEXT_STAGE
 from ussd_edge.menu import asks
 from ussd_edge.menu.answers import NOT_APPLIED, SESSION_LOST, UNKNOWN, Answer
-from ussd_edge.menu.asks import Asking, AskOffer, AskProfile, AskRails, Result
+from ussd_edge.menu.asks import AskCall, Asking, AskOffer, AskProfile, AskRails, Result
 from ussd_edge.menu.orders import Kind
 from ussd_edge.session_memory import DroppedSessions, ShownScreens
 from ussd_edge.sessions import Origin
@@ -144,12 +144,11 @@ class LedgerAnswers:
             return self.institutions.answer
         if isinstance(ask, AskProfile):
             return Answer("ok", profile=await self.reader.read_profile())
-        if isinstance(ask, asks.AskWithRequestId):
+        # An ID from StepIds.of depends on whether the gateway has reused the session's ID.
+        if isinstance(ask, asks.AskBalance | asks.AskOfStandingOrder) or (isinstance(ask, AskCall) and ask.purpose):
             ids.is_session_id_reused = await self._shown.is_session_id_reused()
-        if isinstance(ask, asks.AskOfAccount):
-            return await account.answer_account(self.reader, ids, ask)
-        if isinstance(ask, asks.AskOfStandingOrder):
-            return await products.answer_standing_order(self.reader, ids, ask)
+        if isinstance(ask, AskCall):
+            return await calls.answer_call(self.reader.client, ids, ask)
         if isinstance(ask, asks.AskOfProduct):
-            return await products.answer_product(self.reader, ids, ask)
-        return await account.answer_customer(self.reader, ids, ask)
+            return await account.answer_product(self.reader, ask)
+        return await account.answer_account(self.reader, ids, ask)

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from kibubu.payments.v1.payments_pb2 import WaitingVoucher
+from kibubu.payments.v1.payments_pb2 import RecentPayment, WaitingVoucher
 
 from ussd_edge.menu import texts
-from ussd_edge.menu.answers import Answer, StatementLine
+from ussd_edge.menu.answers import Answer
 from ussd_edge.menu.orders import OF_SAVINGS, Kind
 from ussd_edge.menu.texts import N_
 from ussd_edge.menu.words import Words
@@ -51,11 +51,11 @@ def _voucher_line(words: Words, one: WaitingVoucher) -> str:
     return words.say(line, amount=amount, name=words.number(one.payee_msisdn), secret=one.secret)
 
 
-def _line(words: Words, recent: StatementLine) -> str:
-    name = words.name(recent.name, recent.number, RECENT_NAME_SEPTETS_MAX) or words.brand
-    if recent.kind == Kind.BUY_AIRTIME:
+def _line(words: Words, recent: RecentPayment) -> str:
+    name = words.name(recent.other_name, recent.other_number, RECENT_NAME_SEPTETS_MAX) or words.brand
+    if int(recent.kind) == Kind.BUY_AIRTIME:
         name = words(N_("Airtime"))
-    elif recent.kind in OF_SAVINGS:
+    elif int(recent.kind) in OF_SAVINGS:
         name = words(N_("Savings"))
     elif recent.is_court_order:
         name = words(N_("Court order"))

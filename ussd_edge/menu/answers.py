@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TypeVar
 
+from google.protobuf.message import Message
 from kibubu.consents.v1.consents_pb2 import PhoneConsent
-from kibubu.fraud_reports.v1.fraud_reports_pb2 import ReportFraudResponse
-from kibubu.overdraft.v1.overdraft_pb2 import GetOverdraftTermsResponse, Overdraft
-from kibubu.payments.v1.payments_pb2 import WaitingVoucher
+from kibubu.overdraft.v1.overdraft_pb2 import GetOverdraftTermsResponse
+from kibubu.payments.v1.payments_pb2 import RecentPayment, WaitingVoucher
 from kibubu.rails.v1.rails_pb2 import Token
-from kibubu.savings.v1.savings_pb2 import GetSavingsTermsResponse, Savings
+from kibubu.savings.v1.savings_pb2 import GetSavingsTermsResponse
 from kibubu.standing_orders.v1.standing_orders_pb2 import StandingOrder
 from msgspec import Struct, field
 
@@ -17,19 +18,7 @@ from kibubu_client.taxes import Taxes
 from ussd_edge.menu.marks import InputResult
 from ussd_edge.menu.orders import Kind, Order
 
-
-class StatementLine(Struct, frozen=True, gc=False):
-    """A line of the mini statement. A negative amount left the account."""
-
-    timestamp_ns: int
-    amount_minor: int
-    name: str
-    number: str = ""
-    kind: int = 0
-    waits: bool = False
-    commission_minor: int = 0
-    is_from_savings: bool = False
-    is_court_order: bool = False
+Response = TypeVar("Response", bound=Message)
 
 
 class ListItem(Struct, frozen=True, gc=False):
@@ -166,9 +155,9 @@ class Answer(Struct, gc=False):
     available_minor: int = 0
     tries_left: int = 0
     receipt: str = ""
-    recent: tuple[StatementLine, ...] = ()
+    recent: Sequence[RecentPayment] = ()
     amount_minor: int = 0  # the amount, for an order that names none, such as a reversal
-    secret: str = ""  # a voucher's withdrawal code, or an authorisation code
+    secret: str = ""  # a voucher's withdrawal code
     waiting: tuple[ListItem, ...] = ()
     question: int = 0  # with CHALLENGED, the step-up challenge as a kibubu.payments.v1.Question number
     gets_minor: int = 0  # what the recipient abroad receives, in `currency`
@@ -197,7 +186,6 @@ class Answer(Struct, gc=False):
     consents: Sequence[PhoneConsent] = ()
     standing_orders: Sequence[StandingOrder] = ()
     savings_terms: GetSavingsTermsResponse | None = None
-    savings: Savings | None = None
     payable_as: tuple[tuple[Kind, str], ...] = ()  # the payment kinds and numbers by which a number's owner can be paid
     profile: Profile = Profile()
     habits: PastPayees = PastPayees()
@@ -206,7 +194,6 @@ class Answer(Struct, gc=False):
     offer: Offer | None = None
     result: InputResult | None = None
     digest: str = ""
-    overdraft: Overdraft | None = None
     borrow_minor: int = 0  # what the overdraft would pay, or has paid
     borrow_fee_minor: int = 0
     borrow_daily_fee_minor: int = 0
@@ -215,10 +202,14 @@ class Answer(Struct, gc=False):
     hides_balance: bool = False  # a retry came without the right PIN
     institution_name: str = ""
     rails: Rails = Rails()
-    report: ReportFraudResponse | None = None
+    response: Message | None = None  # for the journeys that read it themselves
     purchases: Sequence[Token] = ()
     taxes: Taxes = ()  # within `fee_minor`
     warning: int = 0  # with `question`, a kibubu.payments.v1.FraudWarning number
+
+    def response_as(self, response_type: type[Response]) -> Response:
+        """Return the ledger's response, or an empty one if the ledger did not answer."""
+        return self.response if isinstance(self.response, response_type) else response_type()
 
 
 # After these statuses nothing was paid, and a new quote is shown.

@@ -6,7 +6,8 @@ from collections.abc import Generator
 from dataclasses import dataclass, field
 from typing import TypeVar
 
-from kibubu.standing_orders.v1.standing_orders_pb2 import OrderState, Terms
+from google.protobuf.message import Message
+from kibubu.standing_orders.v1.standing_orders_pb2 import Terms
 from msgspec import Struct
 
 from ussd_edge.menu.answers import Answer, Offer
@@ -116,72 +117,20 @@ class AskDeclineRequest(Struct, frozen=True, gc=False):
     request: int
 
 
-class AskForPayment(Struct, frozen=True, gc=False):
-    """Send a business's payment request to a customer. The same step is the same request and the same PIN attempt."""
+class AskCall(Struct, frozen=True, gc=False):
+    """Send a request that a journey has built. `ussd_edge/ledger/calls.py` lists the possible requests.
 
-    pin: str
-    payer: str
-    amount_minor: int
-    step: int
-
-
-class AskCheckCustomer(Struct, frozen=True, gc=False):
-    """Check, as an agent, the ID number of a customer who wants to withdraw."""
-
-    number: str
-    id_number: str
-    pin: str
-    step: int
-
-
-class AskOwnLimit(Struct, frozen=True, gc=False):
-    """Read this phone's own limit, after changing it unless `limit_minor` is None. 0 removes it."""
-
-    limit_minor: int | None
-    pin: str
-    step: int
-
-
-class AskChangePin(Struct, frozen=True, gc=False):
-    pin: str
-    new_pin: str
-    step: int
-
-
-class AskBlock(Struct, frozen=True, gc=False):
-    """Block all payments from the account of this number; the PIN is that account's."""
-
-    number: str
-    pin: str
-    step: int
-
-
-class AskReportFraud(Struct, frozen=True, gc=False):
-    """Report fraud on the account of this number. `proof` is that account's PIN, or its owner's ID number.
-
-    A takeover has `since_s`. A scam has a `payee`, which may be a receipt, or nothing for the last payment.
+    The edge derives the request's ID from `step` and `purpose`, so the same step is the same request and the same PIN
+    attempt. Edges of all releases must derive the same ID, so never reword a purpose. Without one, no ID is set.
     """
 
-    number: str
-    proof: str
-    is_pin: bool
-    step: int
-    since_s: int = 0
-    payee: str = ""
+    request: Message
+    step: int = 0
+    purpose: str = ""
 
 
 class AskSavingsTerms(Struct, frozen=True, gc=False):
     """Read the terms of savings."""
-
-
-class AskManageSavings(Struct, frozen=True, gc=False):
-    """Read or change this phone's savings."""
-
-    action: str
-    pin: str
-    step: int
-    lock_days: int = 0
-    target_minor: int = 0
 
 
 class AskProfile(Struct, frozen=True, gc=False):
@@ -208,58 +157,6 @@ class AskIdentity(Struct, frozen=True, gc=False):
     number: str
 
 
-class AskDispute(Struct, frozen=True, gc=False):
-    """Dispute the reversal that has this receipt."""
-
-    receipt: str
-
-
-class AskForgetBiller(Struct, frozen=True, gc=False):
-    paybill: str
-    reference: str
-
-
-class AskCheckPin(Struct, frozen=True, gc=False):
-    """Verify the old PIN, to get a permit for setting a new one."""
-
-    pin: str
-    step: int
-
-
-class AskCheckId(Struct, frozen=True, gc=False):
-    """Verify the ID number, to get a permit for setting a first or forgotten PIN."""
-
-    id_number: str
-    step: int
-
-
-class AskSetPin(Struct, frozen=True, gc=False):
-    permit: str
-    new_pin: str
-    step: int
-    validate_only: bool = False
-
-
-class AskRegister(Struct, frozen=True, gc=False):
-    """Register a customer.
-
-    `given` holds the number, name, ID type, ID number and date of birth, as far as they have been entered.
-    """
-
-    given: tuple[str, ...]
-    by_agent: bool
-    language: str
-    pin: str
-    step: int
-    validate_only: bool = False
-
-
-class AskCancel(Struct, frozen=True, gc=False):
-    """Cancel this phone's pending registration or PIN reset."""
-
-    step: int
-
-
 class AskStandingOrders(Struct, frozen=True, gc=False):
     """List this phone's standing orders that have not ended."""
 
@@ -268,31 +165,8 @@ class AskQuoteStandingOrder(Struct, frozen=True, gc=False):
     terms: Terms
 
 
-class AskCreateStandingOrder(Struct, frozen=True, gc=False):
-    terms: Terms
-    pin: str
-    screen: int
-    quote_digest: int
-
-
-class AskChangeStandingOrder(Struct, frozen=True, gc=False):
-    """Give an order the state active, paused or cancelled. Only the first needs the other fields."""
-
-    number: int
-    state: OrderState.ValueType
-    pin: str = ""
-    screen: int = 0
-    quote_digest: int = 0
-
-
 class AskConsents(Struct, frozen=True, gc=False):
     """List this phone's pending and active consents."""
-
-
-class AskApproveConsent(Struct, frozen=True, gc=False):
-    number: int
-    pin: str
-    step: int
 
 
 class AskEndConsent(Struct, frozen=True, gc=False):
@@ -301,14 +175,6 @@ class AskEndConsent(Struct, frozen=True, gc=False):
 
 class AskOverdraftTerms(Struct, frozen=True, gc=False):
     """Read what a customer is shown before opting in."""
-
-
-class AskOverdraft(Struct, frozen=True, gc=False):
-    """Read the overdraft, after opting in or out unless `opts_in` is None."""
-
-    pin: str
-    step: int
-    opts_in: bool | None
 
 
 class AskOffer(Struct, frozen=True, gc=False):
@@ -340,23 +206,14 @@ AskOfList = AskPaymentRequests | AskReturnable | AskStoppable | AskConsents | As
 AskOfHint = AskProfile | AskRails | AskPastPayees | AskIdentity  # the menu works without these if the ledger is slow
 AskOfStop = AskPaymentState | AskDroppedPayment | AskStop | AskStoppable | AskStopNumbered
 AskOfPayment = AskQuote | AskFirstQuote | AskPay | AskAnswerChallenge | AskOfStop
-AskOfRequest = AskPaymentRequests | AskDeclineRequest | AskForPayment
 AskOfLookUp = AskReturnable | AskPastPayees | AskIdentity | AskTokens
-AskOfAccount = AskOfLookUp | AskOfRequest | AskBalance | AskDispute | AskForgetBiller | AskCheckCustomer | AskOwnLimit
-AskOfPin = AskChangePin | AskCheckPin | AskCheckId | AskSetPin
-AskOfCustomer = AskOfPin | AskBlock | AskReportFraud | AskRegister | AskCancel
-AskOfStandingOrder = AskStandingOrders | AskQuoteStandingOrder | AskCreateStandingOrder | AskChangeStandingOrder
-AskOfConsent = AskConsents | AskApproveConsent | AskEndConsent
-AskOfProduct = AskOfConsent | AskSavingsTerms | AskManageSavings | AskOverdraftTerms | AskOverdraft
+AskOfAccount = AskOfLookUp | AskPaymentRequests | AskDeclineRequest | AskBalance
+AskOfStandingOrder = AskStandingOrders | AskQuoteStandingOrder
+AskOfProduct = AskOfStandingOrder | AskConsents | AskEndConsent | AskSavingsTerms | AskOverdraftTerms
 AskOfMemory = AskOffer | AskInputResult | AskDigest  # the edge answers these without the ledger
 AskOfTerms = AskQuote | AskQuoteStandingOrder | AskSavingsTerms | AskOverdraftTerms
 AskOfRead = AskOfTerms | AskOfHint | AskOfList | AskStandingOrders
-# The requests of these have IDs from StepIds.of, which must know whether the gateway has reused the session's ID.
-AskWithRequestId = (
-    AskBalance | AskForPayment | AskCheckCustomer | AskOwnLimit | AskApproveConsent | AskManageSavings | AskOverdraft
-    | AskOfCustomer | AskOfStandingOrder
-)  # fmt: skip
-AskOfLedger = AskProfile | AskRails | AskOfAccount | AskOfCustomer | AskOfProduct | AskOfStandingOrder
+AskOfLedger = AskProfile | AskRails | AskOfAccount | AskOfProduct | AskCall
 Ask = AskOfLedger | AskOfPayment | AskOfMemory
 Result = TypeVar("Result")
 Asking = Generator[Ask, Answer, Result]

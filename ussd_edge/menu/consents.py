@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from kibubu.consents.v1.consents_pb2 import CONSENT_KIND_CODE, CONSENT_STATE_WAITING, PhoneConsent
+from kibubu.consents.v1 import consents_pb2 as pb
 
 from ussd_edge.menu import journeys, menus, texts
 from ussd_edge.menu.answers import Answer
-from ussd_edge.menu.asks import AskApproveConsent, AskConsents, AskEndConsent, Asking
+from ussd_edge.menu.asks import AskCall, AskConsents, AskEndConsent, Asking
 from ussd_edge.menu.listings import LISTED_NAME_SEPTETS_MAX
 from ussd_edge.menu.marks import Mark
 from ussd_edge.menu.paging import View
@@ -25,7 +25,7 @@ _CODE = N_("{name} asks for a code. Whoever has it may take {amount} once, plus 
 _PULL = N_("{name} may take {amount} each time without your PIN, plus the fee.")
 
 
-def consent_terms(words: Words, consent: PhoneConsent) -> str:
+def consent_terms(words: Words, consent: pb.PhoneConsent) -> str:
     values = {
         "name": words.name_and_number(consent.business_name, consent.business_number),
         "amount": _amount(words, consent),
@@ -38,8 +38,8 @@ def consent_terms(words: Words, consent: PhoneConsent) -> str:
     return " ".join(words.say(sentence, **values) for sentence in _sentences(consent))
 
 
-def _sentences(consent: PhoneConsent) -> Iterator[str]:
-    if consent.kind == CONSENT_KIND_CODE:
+def _sentences(consent: pb.PhoneConsent) -> Iterator[str]:
+    if consent.kind == pb.CONSENT_KIND_CODE:
         yield _CODE
     elif consent.terms.may_pull:
         yield _PULL
@@ -54,7 +54,7 @@ def _sentences(consent: PhoneConsent) -> Iterator[str]:
         yield N_("Valid for {minutes} min.")
 
 
-def _how_often(consent: PhoneConsent) -> Iterator[str]:
+def _how_often(consent: pb.PhoneConsent) -> Iterator[str]:
     every = consent.terms.frequency
     if every.days:
         yield N_("Daily from {start}.") if every.days == 1 else N_("Every {interval} days from {start}.")
@@ -68,7 +68,7 @@ def _how_often(consent: PhoneConsent) -> Iterator[str]:
         yield N_("Payments: at most {payments}.")
 
 
-def _amount(words: Words, consent: PhoneConsent) -> str:
+def _amount(words: Words, consent: pb.PhoneConsent) -> str:
     if not consent.terms.amount_max_minor:
         return words(N_("ANY amount"))
     amount = words.currency.text(consent.terms.amount_max_minor)
@@ -103,24 +103,24 @@ def numbers(state: MenuState) -> Asking[list[int]]:
     return [one.number for one in _offered(state, (yield AskConsents()))]
 
 
-def _offered(state: MenuState, answer: Answer) -> list[PhoneConsent]:
+def _offered(state: MenuState, answer: Answer) -> list[pb.PhoneConsent]:
     # An approved code stays listed, so that a customer whose session dropped can see it again with the PIN.
     is_ending = state.place.node is journeys.END_A_CONSENT
-    return [one for one in answer.consents if is_ending or _is_pending(one) or one.kind == CONSENT_KIND_CODE]
+    return [one for one in answer.consents if is_ending or _is_pending(one) or one.kind == pb.CONSENT_KIND_CODE]
 
 
-def _is_pending(consent: PhoneConsent) -> bool:
-    return consent.state == CONSENT_STATE_WAITING
+def _is_pending(consent: pb.PhoneConsent) -> bool:
+    return consent.state == pb.CONSENT_STATE_WAITING
 
 
-def _line(state: MenuState, consent: PhoneConsent) -> str:
+def _line(state: MenuState, consent: pb.PhoneConsent) -> str:
     name = state.words.name(consent.business_name, consent.business_number, LISTED_NAME_SEPTETS_MAX)
     amount = state.words.currency.plain(consent.terms.amount_max_minor) if consent.terms.amount_max_minor else ""
     label = state.words(N_("(new)")) if _is_pending(consent) else ""
     return " ".join(filter(None, (f"{consent.number}:", name, amount, label)))
 
 
-def _question(state: MenuState, consent: PhoneConsent, *, is_ending: bool) -> View:
+def _question(state: MenuState, consent: pb.PhoneConsent, *, is_ending: bool) -> View:
     """Return the confirmation screen. The prompt is on the last page only, so that the terms are read before it."""
     words, prompt = state.words, state.words(state.place.field.prompt)
     if state.tries_left is not None:
@@ -132,11 +132,12 @@ def _question(state: MenuState, consent: PhoneConsent, *, is_ending: bool) -> Vi
 
 
 def approve(state: MenuState, pin: str) -> Asking[Mark]:
-    answer = yield AskApproveConsent(int(state.place.given[0]), pin, state.step)
+    request = pb.ApproveConsentRequest(**state.wallet, number=int(state.place.given[0]), pin=pin)
+    answer = yield AskCall(request, state.step, f"consent {request.number}")
     if answer.status != "ok":
         return state.failed(answer)
-    if answer.secret:
-        return state.end(N_("Your code is {code}. It is like cash: show it only where you pay."), code=answer.secret)
+    if code := answer.response_as(pb.PhoneConsentResponse).code:
+        return state.end(N_("Your code is {code}. It is like cash: show it only where you pay."), code=code)
     return state.done(N_("Permission given. You can cancel it under {permission_menu}."))
 
 

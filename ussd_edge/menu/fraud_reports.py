@@ -5,12 +5,12 @@ No screen before the PIN depends on the victim's account, so a stranger learns n
 
 from __future__ import annotations
 
-from kibubu.fraud_reports.v1.fraud_reports_pb2 import ReportFraudResponse
+from kibubu.fraud_reports.v1 import fraud_reports_pb2 as pb
 
 from kibubu_client import phones
 from ussd_edge.menu import fields, journeys, menus, texts
 from ussd_edge.menu.answers import UNKNOWN, Answer
-from ussd_edge.menu.asks import Asking, AskProfile, AskRails, AskReportFraud
+from ussd_edge.menu.asks import AskCall, Asking, AskProfile, AskRails
 from ussd_edge.menu.listings import OR_CHOOSE
 from ussd_edge.menu.marks import InputResult, Mark
 from ussd_edge.menu.paging import View
@@ -92,14 +92,13 @@ def _blocks(state: MenuState) -> Asking[bool]:
 
 
 def report(state: MenuState, proof: str) -> Asking[Mark]:
-    words, which = state.words, state.place.given[1]
+    """Report the fraud. `proof` is the PIN of the victim's account, or its owner's ID number."""
+    words = state.words
     is_pin = fields.PIN.accepts(proof, words.currency)
     if not is_pin and not (yield from _blocks(state)):  # an ID number would block without the screen's warning
         return InputResult(words(texts.NOT_A_PIN), state.accepted)
-    since_s = _PERIODS_H[which] * 3_600 if state.place.node is journeys.REPORT_TAKEOVER else 0
-    payee = "" if since_s or which == fields.USUAL else which
-    answer = yield AskReportFraud(_victim(state), proof, is_pin, state.step, since_s, payee)
-    result = answer.report or ReportFraudResponse()
+    answer = yield _ask_report(state, pin=proof) if is_pin else _ask_report(state, id_number=proof)
+    result = answer.response_as(pb.ReportFraudResponse)
     if answer.status in ("pin_wrong", UNKNOWN):
         return state.failed(answer)
     if answer.status in _CORRECTABLE:
@@ -113,7 +112,21 @@ def report(state: MenuState, proof: str) -> Asking[Mark]:
     return InputResult(" ".join(words.say(one) for one in (*sentences, "{care}") if one), outcome=answer.status)
 
 
-def _effects(words: Words, result: ReportFraudResponse) -> str:
+def _ask_report(state: MenuState, pin: str = "", id_number: str = "") -> AskCall:
+    which, currency = state.place.given[1], state.words.currency.letters
+    request = pb.ReportFraudRequest(
+        msisdn=_victim(state), currency=currency, from_msisdn=state.phone.number, pin=pin, id_number=id_number
+    )
+    if state.place.node is journeys.REPORT_TAKEOVER:
+        request.kind, request.since_s = pb.FRAUD_KIND_TAKEOVER, _PERIODS_H[which] * 3_600
+    else:
+        request.kind = pb.FRAUD_KIND_SCAM
+        if which != fields.USUAL:  # Without a payee or a receipt, the report is about the last payment.
+            request.payee = which
+    return AskCall(request, state.step, f"report {request.msisdn} {request.since_s} {request.payee}")
+
+
+def _effects(words: Words, result: pb.ReportFraudResponse) -> str:
     """Say what the report did. The ledger gives amounts only to the account's own phone."""
     said, money = [words(_BLOCKED)] * result.is_blocked, words.currency.text
     if result.disputed_minor not in (0, result.cancelled_minor + result.held_minor):  # It may cover several payments.

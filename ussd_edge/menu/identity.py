@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import re
 
+from kibubu.customers.v1 import customers_pb2 as pb
+from kibubu.payments.v1.payments_pb2 import ChangePinRequest
 from msgspec.structs import replace
 
 from ussd_edge.menu import asks, fields, journeys, texts
 from ussd_edge.menu.answers import NOT_APPLIED, Answer
-from ussd_edge.menu.asks import Asking, AskProfile
+from ussd_edge.menu.asks import AskCall, Asking, AskProfile
 from ussd_edge.menu.marks import InputResult, Mark
 from ussd_edge.menu.paging import View
 from ussd_edge.menu.refusals import refused
@@ -35,11 +37,11 @@ def change_pin(state: MenuState, typed: str) -> Asking[Mark]:
     old, new = typed[:_PIN_DIGITS], typed[_PIN_DIGITS : 2 * _PIN_DIGITS]
     notice = ""
     if new:
-        answer = yield asks.AskChangePin(old, new, state.step)
+        answer = yield AskCall(ChangePinRequest(**state.wallet, pin=old, new_pin=new), state.step, "change PIN")
         if answer.status not in _OF_NEW_PIN:
             return state.done(texts.PIN_CHANGED) if answer.status == "ok" else state.failed(answer)
         notice = refused(state.words, answer)
-    answer = yield asks.AskCheckPin(old, state.step)
+    answer = yield _ask_permit(state, old)
     if answer.status == NOT_APPLIED:  # a node of an earlier release issues no permits
         return InputResult(notice or state.words(N_("Enter old PIN, then new PIN twice (12 digits).")), state.accepted)
     if answer.status != "ok":
@@ -52,15 +54,19 @@ def change_pin_here(state: MenuState, pin: str) -> Asking[InputResult | None]:
 
     The journey continues afterwards. Returns None if the ledger issues no permit.
     """
-    answer = yield asks.AskCheckPin(pin, state.step)
+    answer = yield _ask_permit(state, pin)
     if answer.status != "ok":
         return None
     unpaid = state.words(texts.NOT_PAID) if state.order() else ""
     return InputResult(f"{unpaid} {state.words(CHOOSE_PIN)}".strip(), state.accepted, answer.permit)
 
 
+def _ask_permit(state: MenuState, old_pin: str) -> AskCall:
+    return AskCall(pb.CheckPinRequest(**state.wallet, pin=old_pin), state.step, "check PIN")
+
+
 def set_pin_by_id(state: MenuState, id_number: str) -> Asking[Mark]:
-    answer = yield asks.AskCheckId(id_number, state.step)
+    answer = yield AskCall(pb.CheckIdNumberRequest(**state.wallet, id_number=id_number), state.step, "check ID")
     if answer.status in ("id_number_malformed", "id_number_wrong"):
         return InputResult(refused(state.words, answer), state.accepted)
     if answer.status != "ok":
@@ -76,7 +82,8 @@ def first_pin_by_id(state: MenuState, text: str) -> Asking[Mark]:
 
 
 def cancel_pin_reset(state: MenuState, _: str) -> Asking[Mark]:
-    answer = yield asks.AskCancel(state.step)
+    """Cancel this phone's pending registration or PIN reset."""
+    answer = yield AskCall(pb.CancelRequest(**state.wallet), state.step, "cancel")
     return state.end(N_("Cancelled. Questions? {care}")) if answer.status == "ok" else state.failed(answer)
 
 
@@ -117,7 +124,8 @@ def _set_pin(state: MenuState, pin: str) -> Asking[Mark]:
     digest, is_first_entry = (yield asks.AskDigest(pin)).digest, not state.digest
     if not is_first_entry and digest != state.digest:
         return InputResult(state.words(N_("The two PINs do not match.")), state.accepted, state.permit)
-    answer = yield asks.AskSetPin(state.permit, pin, state.step, validate_only=is_first_entry)
+    request = pb.SetPinRequest(**state.wallet, permit=state.permit, new_pin=pin, validate_only=is_first_entry)
+    answer = yield AskCall(request, state.step, "set PIN")
     if answer.status in _OF_NEW_PIN:
         return InputResult(refused(state.words, answer), state.accepted, state.permit)
     if answer.status != "ok":
@@ -188,11 +196,20 @@ def _back_to_field(state: MenuState, answer: Answer) -> InputResult | None:
     return InputResult(refused(state.words, answer), state.accepted[:kept])
 
 
-def _ask_register(
-    state: MenuState, given: tuple[str, ...], pin: str = "", *, validate_only: bool = False
-) -> asks.AskRegister:
-    by_agent = state.place.node is journeys.REGISTER
-    return asks.AskRegister(_with_number(state, given), by_agent, state.language, pin, state.step, validate_only)
+def _ask_register(state: MenuState, given: tuple[str, ...], pin: str = "", *, validate_only: bool = False) -> AskCall:
+    """Return the registration, with the fields that have been entered so far."""
+    number, name, id_kind, id_number, birth_date = (*_with_number(state, given), "", "", "", "")[:5]
+    request = pb.RegisterRequest(
+        msisdn=number,
+        currency=state.words.currency.letters,
+        name=name,
+        identity=pb.Identity(id_kind=id_kind, id_number=id_number, birth_date=birth_date),
+        agent_msisdn=state.phone.number if state.place.node is journeys.REGISTER else "",
+        agent_pin=pin,
+        language=state.language,
+        validate_only=validate_only,
+    )
+    return AskCall(request, state.step, f"register {number}")
 
 
 def _with_number(state: MenuState, given: tuple[str, ...]) -> tuple[str, ...]:

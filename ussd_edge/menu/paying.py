@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+from kibubu.payments.v1.payments_pb2 import DisputeReversalRequest, DisputeReversalResponse
 from msgspec.structs import replace
 
 from kibubu_client.currencies import Currency
@@ -231,8 +232,9 @@ def _stop(state: MenuState, order: Order) -> Asking[Mark]:
 
 
 def _dispute(state: MenuState, receipt: str) -> Asking[Mark]:
-    answer = yield asks.AskDispute(receipt)
-    return state.end(_DISPUTED, day=state.words.day(answer.until_ns)) if answer.status == "ok" else state.failed(answer)
+    answer = yield asks.AskCall(DisputeReversalRequest(**state.wallet, receipt=receipt))
+    until_ns = answer.response_as(DisputeReversalResponse).reversal.expire_time_ns
+    return state.end(_DISPUTED, day=state.words.day(until_ns)) if answer.status == "ok" else state.failed(answer)
 
 
 def _ending(state: MenuState, order: Order, answer: Answer) -> InputResult:

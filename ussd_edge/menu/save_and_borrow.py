@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from kibubu.overdraft.v1.overdraft_pb2 import Overdraft
-from kibubu.savings.v1.savings_pb2 import GetSavingsTermsResponse, Savings
+from kibubu.overdraft.v1 import overdraft_pb2
+from kibubu.savings.v1 import savings_pb2
 
 from kibubu_client.amounts import typed_minor
 from ussd_edge.menu import journeys as j
 from ussd_edge.menu import menus, refusals, texts
 from ussd_edge.menu.answers import Answer
-from ussd_edge.menu.asks import Asking, AskManageSavings, AskOverdraft, AskOverdraftTerms, AskSavingsTerms
+from ussd_edge.menu.asks import AskCall, Asking, AskOverdraftTerms, AskSavingsTerms
 from ussd_edge.menu.journeys import OVERDRAFT_OPT_IN, OVERDRAFT_OPT_OUT, SHOW_OVERDRAFT, Journey, Menu
 from ussd_edge.menu.marks import InputResult, Mark
 from ussd_edge.menu.paging import View
@@ -60,7 +60,7 @@ def lock_days(_: MenuState) -> Asking[list[int]]:
     return [one.days for one in terms.locks] if terms else []
 
 
-def _of_lock(state: MenuState, terms: GetSavingsTermsResponse) -> View | dict[str, str]:
+def _of_lock(state: MenuState, terms: savings_pb2.GetSavingsTermsResponse) -> View | dict[str, str]:
     """Return the screen for the next field, or the values of the question once all fields are given."""
     words, given, rates = state.words, state.place.given, {one.days: one.rate_bps for one in terms.locks}
     if not rates:
@@ -77,7 +77,7 @@ def _of_lock(state: MenuState, terms: GetSavingsTermsResponse) -> View | dict[st
     return {"days": given[0], "rate": _percent(rates[int(given[0])]), "amount": amount}
 
 
-def _rates(words: Words, terms: GetSavingsTermsResponse) -> list[str]:
+def _rates(words: Words, terms: savings_pb2.GetSavingsTermsResponse) -> list[str]:
     line, plain = N_("{rate} a year on the part above {amount}"), words.currency.plain
     lines = [words.say(line, rate=_percent(one.rate_bps), amount=plain(one.from_minor)) for one in terms.bands]
     return [*lines, words.say(N_("Tax on interest: {rate}"), rate=_percent(terms.withholding_tax_bps))]
@@ -90,15 +90,20 @@ def _percent(rate_bps: int) -> str:
 def manage_savings(state: MenuState, pin: str) -> Asking[Mark]:
     node, given, words = state.place.node, state.place.given, state.words
     days, target_minor = (int(given[0]), typed_minor(given[1], words.currency)) if given else (0, 0)
-    answer = yield AskManageSavings(SAVINGS_JOURNEYS[node], pin, state.step, days, target_minor)
-    if answer.savings is None:
+    action = savings_pb2.SavingsAction.Value(f"SAVINGS_ACTION_{SAVINGS_JOURNEYS[node]}")
+    request = savings_pb2.ManageSavingsRequest(
+        **state.wallet, pin=pin, action=action, lock_days=days, target_minor=target_minor
+    )
+    answer = yield AskCall(request, state.step, f"savings {SAVINGS_JOURNEYS[node]} {days} {target_minor}")
+    if answer.status != "ok":
         return _refused(state, answer)
+    savings = answer.response_as(savings_pb2.ManageSavingsResponse).savings
     if node is j.OPEN_SAVINGS:
         return state.end(N_("Your savings account is open. Choose Save money to start."))
     if node is j.START_LOCK:
-        day = words.date(answer.savings.release_time_ns)
+        day = words.date(savings.release_time_ns)
         return state.end(N_("Your lock ends on {day}. Choose Add money to put money in it."), day=day)
-    return InputResult("\n".join(_balances(words, answer.savings)), outcome="ok")
+    return InputResult("\n".join(_balances(words, savings)), outcome="ok")
 
 
 def _refused(state: MenuState, answer: Answer) -> Mark:
@@ -110,7 +115,7 @@ def _refused(state: MenuState, answer: Answer) -> Mark:
     return state.failed(answer, changes=state.place.node is not j.SAVINGS_BALANCE)
 
 
-def _balances(words: Words, savings: Savings) -> list[str]:
+def _balances(words: Words, savings: savings_pb2.Savings) -> list[str]:
     text, plain = words.currency.text, words.currency.plain
     if not savings.savings_account:
         return [words(refusals.NO_SAVINGS)]
@@ -134,7 +139,11 @@ _OVERDRAFT_QUESTIONS: Mapping[Journey | Menu, str] = {
     OVERDRAFT_OPT_IN: N_("A lender gets your name and number, and lends for a fee. Money you receive repays it."),
     OVERDRAFT_OPT_OUT: N_("Stop borrowing? You must still repay any debt."),
 }
-_OVERDRAFT_CHOICES: Mapping[Journey | Menu, bool] = {OVERDRAFT_OPT_IN: True, OVERDRAFT_OPT_OUT: False}
+_OVERDRAFT_ACTIONS: Mapping[Journey | Menu, overdraft_pb2.Action.ValueType] = {
+    SHOW_OVERDRAFT: overdraft_pb2.ACTION_UNSPECIFIED,
+    OVERDRAFT_OPT_IN: overdraft_pb2.ACTION_OPT_IN,
+    OVERDRAFT_OPT_OUT: overdraft_pb2.ACTION_OPT_OUT,
+}
 _OWED, _OVERDUE = N_("You owe {amount}, due {day}."), N_("You owe {amount}. It is overdue.")
 
 
@@ -148,16 +157,17 @@ def overdraft_question(state: MenuState) -> Asking[str]:
 
 
 def manage_overdraft(state: MenuState, pin: str) -> Asking[Mark]:
-    opts_in = _OVERDRAFT_CHOICES.get(state.place.node)
-    answer = yield AskOverdraft(pin, state.step, opts_in)
+    request = overdraft_pb2.ManageOverdraftRequest(**state.wallet, pin=pin, action=_OVERDRAFT_ACTIONS[state.place.node])
+    answer = yield AskCall(request, state.step, f"overdraft {request.action}")
     if answer.status == "tariff_missing":
         return state.end(N_("There is no overdraft for this account."), answer.status)
-    if answer.overdraft is None:
-        return state.failed(answer, changes=opts_in is not None)
-    return InputResult(_described_overdraft(state.words, answer.overdraft), outcome="ok")
+    if answer.status != "ok":
+        return state.failed(answer, changes=state.place.node is not SHOW_OVERDRAFT)
+    overdraft = answer.response_as(overdraft_pb2.ManageOverdraftResponse).overdraft
+    return InputResult(_described_overdraft(state.words, overdraft), outcome="ok")
 
 
-def _described_overdraft(words: Words, own: Overdraft) -> str:
+def _described_overdraft(words: Words, own: overdraft_pb2.Overdraft) -> str:
     plain = words.currency.plain
     if own.has_opted_in:
         limits = N_("Overdraft is on. Limit {limit}. You can borrow {amount}.")

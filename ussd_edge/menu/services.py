@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
+from kibubu.payments.v1 import payments_pb2
+
 from kibubu_client.amounts import typed_minor
 from kibubu_client.phones import normalised
 from ussd_edge.menu import (
@@ -23,7 +25,7 @@ from ussd_edge.menu import (
 )
 from ussd_edge.menu import journeys as j
 from ussd_edge.menu.answers import NOT_APPLIED, Answer
-from ussd_edge.menu.asks import Ask, Asking
+from ussd_edge.menu.asks import AskCall, Asking
 from ussd_edge.menu.fields import payee_of
 from ussd_edge.menu.journeys import Journey, Menu
 from ussd_edge.menu.marks import InputResult, Mark, WrongPin
@@ -112,17 +114,14 @@ def _reading(tell: Callable[[Words, Answer], str], recent: int = 0, *, with_vouc
     return read
 
 
-def _done(state: MenuState, ask: Ask, sentence: str) -> Asking[Mark]:
-    answer = yield ask
-    # refers to the typed number, not to the caller's
-    if answer.status == "payer_not_found" and isinstance(ask, asks.AskBlock | asks.AskForPayment):
-        return InputResult(refused(state.words, answer), state.accepted[: -len(state.place.given)])
-    if answer.status == NOT_APPLIED and isinstance(ask, asks.AskBlock):
-        return state.end(N_("The account is NOT blocked. The service is busy. Try again now. {care}"), NOT_APPLIED)
-    if answer.status != "ok":
-        return state.failed(answer)
-    # the other actions are safe to repeat, so they need no recap
-    return state.done(sentence) if isinstance(ask, asks.AskForPayment) else state.end(sentence)
+def _ending(state: MenuState, answer: Answer, sentence: str) -> Mark:
+    """Return the result of an action that is safe to repeat, and so needs no recap."""
+    return state.end(sentence) if answer.status == "ok" else state.failed(answer)
+
+
+def _back_to_number(state: MenuState, answer: Answer) -> InputResult:
+    """Ask for the number again, after a refusal that refers to the typed number and not to the caller's."""
+    return InputResult(refused(state.words, answer), state.accepted[: -len(state.place.given)])
 
 
 def _collect_voucher(state: MenuState, secret: str) -> Asking[Mark]:
@@ -141,53 +140,80 @@ def _collect_voucher(state: MenuState, secret: str) -> Asking[Mark]:
 
 
 def _refuse(state: MenuState, _: str) -> Asking[Mark]:
-    return _done(state, asks.AskDeclineRequest(int(state.place.given[0])), N_("Request declined. Nothing was paid."))
+    answer = yield asks.AskDeclineRequest(int(state.place.given[0]))
+    return _ending(state, answer, N_("Request declined. Nothing was paid."))
 
 
-def _lock(state: MenuState, pin: str) -> Asking[Mark]:
-    ask = asks.AskBlock(payee_of(state.place.given[0], state.words.currency), pin, state.step)
-    mark = yield from _done(state, ask, LOCKED)
-    is_other = (
-        normalised(ask.number, state.words.currency.letters) != state.phone.number
-    )  # A blocked phone has no menu.
-    is_blocked = isinstance(mark, InputResult) and mark.outcome == "ok"
-    if is_other and is_blocked and (hint := (yield from fraud_reports.after_block(state))):
+def _block(state: MenuState, pin: str) -> Asking[Mark]:
+    """Block all payments from the account of the typed number. The PIN is that account's."""
+    number, currency = payee_of(state.place.given[0], state.words.currency), state.words.currency.letters
+    request = payments_pb2.BlockAccountRequest(
+        msisdn=number, currency=currency, pin=pin, from_msisdn=state.phone.number
+    )
+    answer = yield AskCall(request, state.step, f"block {number}")
+    if answer.status == "payer_not_found":
+        return _back_to_number(state, answer)
+    if answer.status == NOT_APPLIED:
+        return state.end(N_("The account is NOT blocked. The service is busy. Try again now. {care}"), NOT_APPLIED)
+    if answer.status == "pin_locked":  # the account's PIN is locked, or the calling phone has no tries left
+        is_locked = answer.response_as(payments_pb2.OwnAccountResponse).is_locked
+        return state.failed(Answer("blocked_already" if is_locked else "cannot_be_blocked_here"))
+    is_other = normalised(number, currency) != state.phone.number  # A blocked phone has no menu.
+    if answer.status == "ok" and is_other and (hint := (yield from fraud_reports.after_block(state))):
         return InputResult(f"{state.words.say(LOCKED)} {hint}", outcome="ok")
-    return mark
+    return _ending(state, answer, LOCKED)
 
 
 def _ask_for_payment(state: MenuState, pin: str) -> Asking[Mark]:
     (number, amount), currency = state.place.given, state.words.currency
+    request = payments_pb2.RequestPaymentRequest(
+        merchant_msisdn=state.phone.number,
+        payer_msisdn=payee_of(number, currency),
+        amount_minor=typed_minor(amount, currency),
+        currency=currency.letters,
+        pin=pin,
+    )
     # Only a wrong PIN changes the request's ID. After an unknown outcome, an invalid input may precede the right PIN.
     step = state.screen + sum(isinstance(one, WrongPin) for one in state.path[state.screen :])
-    ask = asks.AskForPayment(pin, payee_of(number, currency), typed_minor(amount, currency), step)
-    return _done(state, ask, N_("Payment request sent to the customer."))
+    answer = yield AskCall(request, step, f"ask {request.payer_msisdn} {request.amount_minor}")
+    if answer.status == "payer_not_found":
+        return _back_to_number(state, answer)
+    if answer.status == "payee_not_found":
+        return state.failed(Answer("payer_is_no_merchant"))
+    return state.done(N_("Payment request sent to the customer.")) if answer.status == "ok" else state.failed(answer)
 
 
 def _check_id(state: MenuState, pin: str) -> Asking[Mark]:
-    number, id_number = state.place.given
-    ask = asks.AskCheckCustomer(payee_of(number, state.words.currency), id_number, pin, state.step)
-    return _done(
-        state, ask, N_("The ID matches. Ask the customer to withdraw again now. Give no cash until we confirm.")
-    )
+    """Check, as an agent, the ID number of a customer who wants to withdraw."""
+    (number, id_number), currency = state.place.given, state.words.currency
+    request = payments_pb2.CheckIdentityRequest(
+        msisdn=payee_of(number, currency), currency=currency.letters, id_number=id_number,
+        agent_msisdn=state.phone.number, pin=pin,
+    )  # fmt: skip
+    matches = N_("The ID matches. Ask the customer to withdraw again now. Give no cash until we confirm.")
+    return _ending(state, (yield AskCall(request, state.step, "check id")), matches)
 
 
 def _own_limit(state: MenuState, pin: str) -> Asking[Mark]:
+    """Show, set or remove this phone's own limit. A limit of 0 removes it."""
     words, given = state.words, state.place.given
     wanted_minor = None if state.place.node is j.SHOW_LIMIT else typed_minor(given[0], words.currency) if given else 0
-    answer = yield asks.AskOwnLimit(wanted_minor, pin, state.step)
+    request = payments_pb2.ManageOwnLimitRequest(**state.wallet, pin=pin, limit_minor=wanted_minor)
+    answer = yield AskCall(request, state.step, "own limit")
     if answer.status != "ok":
         return state.failed(answer, changes=wanted_minor is not None)
+    own = answer.response_as(payments_pb2.ManageOwnLimitResponse).limit
     now, later = (
-        words.currency.text(one) if one else words(N_("no limit")) for one in (answer.limit_minor, answer.amount_minor)
+        words.currency.text(one) if one else words(N_("no limit")) for one in (own.limit_minor, own.next_limit_minor)
     )
-    sentence = N_("Your limit: {limit}. From {until}: {amount}.") if answer.until_ns else N_("Your limit: {limit}.")
-    return state.end(sentence, limit=now, amount=later, until=words.end_of_wait(answer.until_ns))
+    sentence = N_("Your limit: {limit}. From {until}: {amount}.") if own.next_time_ns else N_("Your limit: {limit}.")
+    return state.end(sentence, limit=now, amount=later, until=words.end_of_wait(own.next_time_ns))
 
 
 def _forget_biller(state: MenuState, _: str) -> Asking[Mark]:
     paybill, _, reference = state.place.given[0].partition(" ")
-    return _done(state, asks.AskForgetBiller(paybill, reference), N_("The saved bill was removed."))
+    answer = yield AskCall(payments_pb2.ForgetBillerRequest(**state.wallet, paybill=paybill, reference=reference))
+    return _ending(state, answer, N_("The saved bill was removed."))
 
 
 def _stop(state: MenuState, number: str) -> Asking[Mark]:
@@ -213,7 +239,7 @@ _SERVICES: Mapping[Journey | Menu, Service] = {
     **dict.fromkeys(save_and_borrow.OVERDRAFT_JOURNEYS, save_and_borrow.manage_overdraft),
     j.CHECK_ID: _check_id,
     **dict.fromkeys(j.OWN_LIMIT.items, _own_limit),
-    j.LOCK: _lock,
+    j.LOCK: _block,
     **dict.fromkeys(fraud_reports.JOURNEYS, fraud_reports.report),
     j.CHANGE_PIN: identity.change_pin,
     j.PIN_FORGOTTEN: identity.set_pin_by_id,

@@ -64,7 +64,7 @@ def view(state: MenuState) -> Asking[View]:
         return state.asking(place.field, state.notice)
     answer = yield asks.AskQuoteStandingOrder(_typed(state))
     if answer.status == "ok":
-        return (yield from _confirmation(state, answer.standing_orders[0]))
+        return (yield from _confirmation(state, answer.response_as(pb.StandingOrderResponse).order))
     is_without_savings = answer.status == "payee_not_found" and place.node is j.ORDER_TO_SAVINGS
     text = words(N_("Open a savings account first.")) if is_without_savings else _refusal(words, answer)
     return last_view(text, answer.status)
@@ -168,21 +168,32 @@ def _confirmation(state: MenuState, order: pb.StandingOrder) -> Asking[View]:
 
 
 def do(state: MenuState, typed: str) -> Asking[Mark]:
-    """Carry out the journey's last input, which is the PIN or a yes."""
+    """Carry out the journey's last input, which is the PIN or a yes.
+
+    A request's ID depends on the confirmation screen, so a PIN that is entered again creates no second order.
+    """
     node, first = state.place.node, state.place.given[0]
     if node in (j.PAUSE_ORDER, j.CANCEL_ORDER):
-        answer = yield asks.AskChangeStandingOrder(int(first), _PAUSED if node is j.PAUSE_ORDER else _CANCELLED)
+        wanted = _PAUSED if node is j.PAUSE_ORDER else _CANCELLED
+        change = pb.ChangeStandingOrderRequest(**state.wallet, number=int(first), state=wanted)
+        answer = yield asks.AskCall(change, purpose=f"standing order {change.number}")
     elif (offer := (yield from state.recall(_about(state)))) is None:
         return state.lost()
     elif node is j.RESUME_ORDER:
-        answer = yield asks.AskChangeStandingOrder(int(first), _ACTIVE, typed, state.screen, offer.quote_digest)
+        change = pb.ChangeStandingOrderRequest(
+            **state.wallet, number=int(first), state=_ACTIVE, pin=typed, quote_digest=offer.quote_digest
+        )
+        answer = yield asks.AskCall(change, state.screen, f"standing order {change.number}")
     else:
-        answer = yield asks.AskCreateStandingOrder(_typed(state), typed, state.screen, offer.quote_digest)
+        terms, digest = _typed(state), offer.quote_digest
+        create = pb.CreateStandingOrderRequest(msisdn=state.phone.number, terms=terms, pin=typed, quote_digest=digest)
+        purpose = f"standing order {digest} {terms.amount_minor} {terms.every_days} {terms.reference}"
+        answer = yield asks.AskCall(create, state.screen, purpose)
     if answer.status in _REFUSALS:
         return state.end(_REFUSALS[answer.status], answer.status)
     if answer.status != "ok":
         return state.failed(answer)
-    order = answer.standing_orders[0]
+    order = answer.response_as(pb.StandingOrderResponse).order
     if order.state == _ACTIVE:
         return state.done(N_("Standing order {number} is active. You will get an SMS."), number=order.number)
     is_over = order.state in (_CANCELLED, pb.ORDER_STATE_ENDED)

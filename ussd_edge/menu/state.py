@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
+from typing import TypedDict
 
 from msgspec import Struct
 
@@ -35,6 +36,13 @@ class Phone(Struct, frozen=True, gc=False):
     language: str = "en"
     septets_max: int = SCREEN_SEPTETS_MAX
     repeats_need_zero: bool = False  # see session_position.py
+
+
+class Wallet(TypedDict):
+    """The fields by which a request to the ledger names an account."""
+
+    msisdn: str
+    currency: str
 
 
 class MenuState(Struct, gc=False):
@@ -72,6 +80,10 @@ class MenuState(Struct, gc=False):
     @property
     def step(self) -> int:
         return len(self.path) - 1
+
+    @property
+    def wallet(self) -> Wallet:
+        return Wallet(msisdn=self.phone.number, currency=self.words.currency.letters)
 
     @property
     def is_newest(self) -> bool:

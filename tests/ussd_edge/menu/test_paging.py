@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from kibubu.payments.v1.payments_pb2 import WaitingVoucher
+from kibubu.payments.v1.payments_pb2 import RecentPayment, WaitingVoucher
 from msgspec.structs import replace
 
 from tests.ussd_edge.phone import CUSTOMER, KES, PIN, RECEIPT, Memory, screen
 from ussd_edge.catalogues import load_words
 from ussd_edge.limits import SCREEN_SEPTETS_MIN
 from ussd_edge.menu import texts
-from ussd_edge.menu.answers import Answer, ListItem, StatementLine
+from ussd_edge.menu.answers import Answer, ListItem
 from ussd_edge.menu.asks import Ask, AskBalance, AskPay
 from ussd_edge.menu.marks import Input
 from ussd_edge.menu.paging import View, pages
@@ -25,8 +25,9 @@ WORDS_OF = load_words(KES, "+2548007200000")
 WORD = st.text(alphabet="abcé€^.", min_size=1, max_size=24)
 LINES = st.lists(st.lists(WORD, min_size=1, max_size=12).map(" ".join), max_size=12)
 MOST, MOST_TYPED, NAME, NUMBER = 99_999_999_999, "999999999.99", "Wolfeschlegelsteinhausenbergerdorff", "+2348031234567"
+LONGEST_LINE = RecentPayment(amount_minor=-MOST, other_name=NAME, waits=True)
 FULLEST = Answer(
-    "ok", NAME, 9_999_999_999, MOST, MOST // 2, 2, "8Q4ZK1N0WT", (StatementLine(0, -MOST, NAME, waits=True),) * 5, MOST,
+    "ok", NAME, 9_999_999_999, MOST, MOST // 2, 2, "8Q4ZK1N0WT", (LONGEST_LINE,) * 5, MOST,
     "012345", (ListItem(999, NAME, MOST, True, receipt=RECEIPT, until_ns=1),) * 10, gets_minor=MOST,
     rate="0.000123456789", earlier_ns=1, commission_minor=MOST,
     vouchers=(WaitingVoucher(payee_msisdn=NUMBER, amount_minor=MOST, secret="012345"),) * 10,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from kibubu.payments.v1.payments_pb2 import BlockAccountRequest, ChangePinRequest, RecentPayment, RequestPaymentRequest
 
 from node.ledger.statuses import PaymentStatus
 from tests.ussd_edge.phone import KES, OWN_NUMBER, PIN, RECEIPT, Memory, SmallLedger, screen
@@ -12,14 +13,12 @@ from ussd_edge import septets
 from ussd_edge.catalogues import load_words
 from ussd_edge.limits import INPUT_CHARACTERS_MAX, INPUTS_MAX
 from ussd_edge.menu import fields, texts
-from ussd_edge.menu.answers import NEW_QUOTE, NOT_APPLIED, UNKNOWN, Answer, ListItem, StatementLine
+from ussd_edge.menu.answers import NEW_QUOTE, NOT_APPLIED, UNKNOWN, Answer, ListItem
 from ussd_edge.menu.asks import (
     Ask,
     AskBalance,
-    AskBlock,
-    AskChangePin,
+    AskCall,
     AskDeclineRequest,
-    AskForPayment,
     AskPay,
     AskPaymentRequests,
     AskQuote,
@@ -68,6 +67,11 @@ ORDERS = {
 NO_REFUSALS = (PaymentStatus.OK, PaymentStatus.PAYMENT_CHALLENGED)  # see test_questions.py
 READS = {"balance": 0, "last payments": 5}
 PLACES = [(name, depth) for name, inputs in JOURNEYS.items() for depth in range(len(inputs))]
+
+
+def pin_in(ask: Ask) -> str | None:
+    request = ask.request if isinstance(ask, AskCall) else ask
+    return request.pin if isinstance(request, AskPay | AskBalance | ChangePinRequest | BlockAccountRequest) else None
 
 
 class Recorder:
@@ -177,7 +181,10 @@ def test_a_pin_is_changed_in_one_input_that_is_not_kept() -> None:
     assert wrong.path == ("9", "5", WrongPin(2))
     done = screen([*wrong.path, "246813571357"], recorder)
     assert (done.text, done.ends, done.path[-1]) == ("Your PIN has been changed.", True, "")
-    assert recorder.asks == [AskChangePin("1111", "1357", 2), AskChangePin(PIN, "1357", 3)]
+    assert recorder.asks == [
+        AskCall(ChangePinRequest(msisdn=OWN_NUMBER, currency="KES", pin=pin, new_pin="1357"), step, "change PIN")
+        for step, pin in ((2, "1111"), (3, PIN))
+    ]
     assert dialled_inputs(["9", "5", "246813571357"], KES) is None
 
 
@@ -186,7 +193,8 @@ def test_an_account_is_blocked_from_any_phone() -> None:
     assert screen(["9", "6", "0712000009"], recorder).text.startswith("Block 0712000009?")
     done = screen(["9", "6", "0712000009", PIN], recorder, own_number="254712000002")
     assert (done.text, done.ends) == ("The account is blocked. Nothing can be paid from it. Ask a Kibubu agent.", True)
-    assert recorder.asks == [AskBlock("0712000009", PIN, 3)]
+    request = BlockAccountRequest(msisdn="0712000009", currency="KES", pin=PIN, from_msisdn="254712000002")
+    assert recorder.asks == [AskCall(request, 3, "block 0712000009")]
 
 
 def test_a_business_asks_for_a_payment() -> None:
@@ -197,7 +205,10 @@ def test_a_business_asks_for_a_payment() -> None:
     assert recorder.asks == []
     done = screen(["11", "3", "0712000002", "400", PIN], recorder)
     assert (done.text, done.ends) == ("Payment request sent to the customer.", True)
-    assert recorder.asks == [AskForPayment(PIN, "0712000002", 40_000, 4)]
+    request = RequestPaymentRequest(
+        merchant_msisdn=OWN_NUMBER, payer_msisdn="0712000002", amount_minor=40_000, currency="KES", pin=PIN
+    )
+    assert recorder.asks == [AskCall(request, 4, "ask 0712000002 40000")]
     assert dialled_inputs(["11", "3", "0712000002", "400", PIN], KES) is None
 
 
@@ -281,7 +292,7 @@ def test_a_path_that_is_kept_holds_no_pin_and_leads_to_the_same_screens(name: st
         path = shown.path
         assert not {"12345", "1111", PIN} & set(path)
     assert shown.outcome == "ok"
-    tries = [ask.step for ask in bit_by_bit.asks if isinstance(ask, AskPay | AskBalance | AskChangePin | AskBlock)]
+    tries = [ask.step for ask in bit_by_bit.asks if pin_in(ask) is not None]
     assert tries == [typed.index("1111"), len(typed) - 1]
     assert WrongPin(2) in path
 
@@ -406,7 +417,13 @@ WAITING = st.lists(
     st.builds(ListItem, st.integers(1, 99_999), NASTY_NAMES, st.integers(1, MOST_MINOR)), max_size=10
 ).map(tuple)
 RECENT = st.lists(
-    st.builds(StatementLine, st.integers(0, 4 * 10**18), st.integers(-MOST_MINOR, MOST_MINOR), NASTY_NAMES), max_size=5
+    st.builds(
+        RecentPayment,
+        timestamp_ns=st.integers(0, 4 * 10**18),
+        amount_minor=st.integers(-MOST_MINOR, MOST_MINOR),
+        other_name=NASTY_NAMES,
+    ),
+    max_size=5,
 ).map(tuple)
 ANSWERS = st.builds(
     Answer,
@@ -563,9 +580,9 @@ def test_one_input_at_a_time_is_the_same_session_as_all_of_them(inputs: list[str
             [*path, *inputs[max(at - 1, 0) : at]], bit_by_bit, words_of=WORDS_OF, language=language, memory=memories[1]
         )
         assert shown == expected
-        tries = [ask for ask in bit_by_bit.asks if isinstance(ask, AskPay | AskBalance | AskChangePin | AskBlock)]
+        tries = [ask for ask in bit_by_bit.asks if pin_in(ask) is not None]
         assert [ask.step for ask in tries] in ([], [at - 1])  # a PIN is asked about once, where it was typed
-        assert all(shown.path[ask.step] != ask.pin for ask in tries)
+        assert all(shown.path[ask.step] != pin_in(ask) for ask in tries)
         if shown.ends:
             return
         path = shown.path

@@ -6,12 +6,13 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 
 import pytest
+from kibubu.payments.v1.payments_pb2 import RecentPayment
 
 from kibubu_client.currencies import CURRENCIES
 from tests.ussd_edge.phone import ENGLISH, screen
 from ussd_edge.menu import texts
 from ussd_edge.menu.account_texts import RECENT_NAME_SEPTETS_MAX, statement
-from ussd_edge.menu.answers import Answer, ListItem, StatementLine
+from ussd_edge.menu.answers import Answer, ListItem
 from ussd_edge.menu.listings import LISTED_NAME_SEPTETS_MAX
 from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.paging import Screen
@@ -33,7 +34,10 @@ ABROAD = Order(Kind.REMITTANCE, "256772000001", 100, to_currency="UGX")
             LISTED_NAME_SEPTETS_MAX,
             lambda name: screen(["9", "3"], lambda _: Answer("ok", waiting=(ListItem(1, name, 100),))).text,
         ),
-        (RECENT_NAME_SEPTETS_MAX, lambda name: statement(ENGLISH, Answer("ok", recent=(StatementLine(0, 1, name),)))),
+        (
+            RECENT_NAME_SEPTETS_MAX,
+            lambda name: statement(ENGLISH, Answer("ok", recent=(RecentPayment(amount_minor=1, other_name=name),))),
+        ),
         (SCREEN_SEPTETS_MAX, lambda text: Screen(text, ends=True, outcome="ok").fitted),
     ],
     ids=["name", "name abroad", "rate", "waiting", "recent", "screen"],

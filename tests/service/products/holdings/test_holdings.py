@@ -33,7 +33,6 @@ from tests.service.products.overdraft.lending import DAY_S, Lending
 from tests.service.products.savings.bank import document, offer, put_terms
 from tests.service.street import AbortedError
 from tests.ussd_edge.sms.test_messages import STYLE, WORDS_OF
-from ussd_edge.ledger.account import _recent
 from ussd_edge.ledger.payments import _answer_of
 from ussd_edge.menu import account_texts
 from ussd_edge.menu.words import Words
@@ -115,9 +114,7 @@ class Saver:
 
     def mini_statement(self, count):
         lines = recent_payments(self.lending.view, self.party.account, count, with_reserved=True)
-        return "\n".join(
-            account_texts._line(Words(CURRENCIES["KES"], WORDS_OF["en"]), _recent(one))[6:] for one in lines
-        )
+        return "\n".join(account_texts._line(Words(CURRENCIES["KES"], WORDS_OF["en"]), one)[6:] for one in lines)
 
     async def update(self, who=AMINA, **change):
         update = {"request_id": self.bank.new_id(), "account_number": self.party.account} | change
