@@ -50,8 +50,8 @@ class Callers:
         key, check_time_s = self._valid.get(encoded, (None, 0.0))
         if key is None or now_s - check_time_s >= limits.KEY_STALE_S:
             if key is None:
-                self._slow_guessing(encoded, address(), now_s)
-            key = _proven(await asyncio.shield(self._shared_check(encoded, credential, address))).key
+                self._throttle_guesses(encoded, address(), now_s)
+            key = _authenticated(await asyncio.shield(self._shared_check(encoded, credential, address))).key
             now_s = self._clock_s()
         elif now_s - check_time_s >= limits.KEY_FRESH_S:
             self._shared_check(encoded, credential, address)
@@ -63,7 +63,7 @@ class Callers:
             raise unauthenticated("must contain the key's ID and secret: a token cannot be exchanged for another token")
         await self.admit(credential, address)
         now_s = self._clock_s()
-        grant = _proven(await self._ask(credential, issue_token=True))
+        grant = _authenticated(await self._ask(credential, issue_token=True))
         _remember(self._valid, Credential(token=grant.token).SerializeToString(), (grant.key, now_s))
         return grant
 
@@ -80,7 +80,7 @@ class Callers:
         if not rate.allows(key.key_id, now_s):
             raise rate_limited(f"This key may make {per_s} requests a second.", rate.wait_s(key.key_id, now_s))
 
-    def _slow_guessing(self, encoded: bytes, address: str, now_s: float) -> None:
+    def _throttle_guesses(self, encoded: bytes, address: str, now_s: float) -> None:
         """Refuse a credential that was just found invalid, or an address that has tried too many.
 
         Repeating the same invalid credential does not count as a guess: it is usually a program with an old secret or
@@ -122,7 +122,7 @@ class Callers:
             raise NotAppliedError(str(error)) from error  # a credential check changes nothing, so it is safe to retry
 
 
-def _proven(response: CheckCredentialResponse) -> CheckCredentialResponse:
+def _authenticated(response: CheckCredentialResponse) -> CheckCredentialResponse:
     if not response.HasField("key"):
         raise unauthenticated()
     return response

@@ -20,7 +20,7 @@ from ussd_edge.menu.asks import AskDigest, AskInputResult, AskOffer, AskOfMemory
 from ussd_edge.menu.marks import InputResult, stoppable_s
 from ussd_edge.menu.paging import Screen
 from ussd_edge.sessions import UNIQUE_ID_MS, DroppedSession, Origin, StoredSession
-from ussd_edge.step_ids import what_of
+from ussd_edge.step_ids import purpose_of
 from ussd_edge.store import Context, Records, StoreDownError
 
 # After these outcomes the stored session stays, so that the next dial can report the real result. That includes a
@@ -76,7 +76,7 @@ class ShownScreens:
 
     async def offer(self, ask: AskOffer) -> Answer:
         """Store or load a screen's offer. If the store is down, the answer has no offer."""
-        context = (*self._context, str(ask.screen), ask.about if isinstance(ask.about, str) else what_of(ask.about))
+        context = (*self._context, str(ask.screen), ask.about if isinstance(ask.about, str) else purpose_of(ask.about))
         try:
             if ask.to_store is not None and await self._records.add(context, ask.to_store, SHOWN_SCREEN_S_MAX):
                 return Answer("ok", offer=ask.to_store)

@@ -20,13 +20,13 @@ from ussd_edge.sessions import UNIQUE_ID_MS, Origin
 _IN_CASH = (Kind.CASH_OUT, Kind.CASH_IN, Kind.REDEEM_VOUCHER)
 
 
-def step_id(gateway: str, session_id: str, msisdn: str, step: int, what: str) -> bytes:
+def step_id(gateway: str, session_id: str, msisdn: str, step: int, purpose: str) -> bytes:
     """Return a 16-byte ID derived from the session, the step and the request's content. It never depends on the PIN."""
-    parts = "\x1f".join((gateway, session_id, msisdn, str(step), what))
+    parts = "\x1f".join((gateway, session_id, msisdn, str(step), purpose))
     return hashlib.sha256(parts.encode()).digest()[:16]
 
 
-def what_of(order: Order) -> str:
+def purpose_of(order: Order) -> str:
     payee = order.payee or order.original or (f"request {order.request}" if order.request else "")
     if order.institution:
         payee = f"{order.institution} {payee}"
@@ -45,7 +45,7 @@ class StepIds:
     def _begun(self) -> str:
         return f"{self._session_id}.{self._origin.begun_ms}" if self._origin.begun_ms > UNIQUE_ID_MS else ""
 
-    def of(self, step: int, what: str) -> bytes:
+    def of(self, step: int, purpose: str) -> bytes:
         """Return the ID of a request that is not a payment.
 
         It includes the session's day, not its start time: edges without a common store agree only on the day, and under
@@ -53,19 +53,19 @@ class StepIds:
         """
         day = (self._origin.begun_ms or self._now_ms) // (DAY_S * 1_000)
         of_day = self._session_id if self._origin.begun_ms == UNIQUE_ID_MS else f"{self._session_id}.d{day}"
-        return step_id(self._gateway, self._begun if self.is_session_id_reused else of_day, self._msisdn, step, what)
+        return step_id(self._gateway, self._begun if self.is_session_id_reused else of_day, self._msisdn, step, purpose)
 
     def of_quote(self, order: Order, screen: int) -> bytes:
-        return step_id(self._gateway, self._session_id, self._msisdn, screen, f"quote {what_of(order)}")
+        return step_id(self._gateway, self._session_id, self._msisdn, screen, f"quote {purpose_of(order)}")
 
     def of_payment(self, order: Order, step: int) -> bytes:
-        return step_id(self._gateway, self._session_id, self._msisdn, step, what_of(order))
+        return step_id(self._gateway, self._session_id, self._msisdn, step, purpose_of(order))
 
     def of_payment_fallback(self, order: Order, step: int) -> bytes:
         """Return the ID to use if another session took the usual one, or b"" if this session's start time is
         unknown.
         """
-        return step_id(self._gateway, self._begun, self._msisdn, step, what_of(order)) if self._begun else b""
+        return step_id(self._gateway, self._begun, self._msisdn, step, purpose_of(order)) if self._begun else b""
 
     def is_of_another_session(self, outcome: payments_pb2.Outcome) -> bool:
         begun_ms = self._origin.begun_ms

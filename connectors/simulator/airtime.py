@@ -12,7 +12,7 @@ from urllib.parse import urlencode
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from connectors.simulator.network import CODES, NOTICE, DeliveryStatus, Fate, Network, Order, Provider, code_for
+from connectors.simulator.network import CODES, NOTICE, DeliveryStatus, Network, Order, Provider, Scenario, code_for
 from kibubu_client.operator import current_operator
 from kibubu_client.phones import currency_of_phone
 
@@ -132,7 +132,7 @@ class Airtime(Provider):
         def answer(top_up: Order | None) -> web.Response:
             if top_up is None:
                 return _problem(400, "CUSTOM_IDENTIFIER_ALREADY_USED")
-            if top_up.fate is Fate.REFUSE:
+            if top_up.fate is Scenario.REFUSE:
                 return _problem(400, "INVALID_AMOUNT_FOR_OPERATOR")
             return web.json_response(self._transaction(top_up))
 

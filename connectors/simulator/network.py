@@ -61,7 +61,7 @@ PREPAID = 50000  # each provider's opening balance, as the demo books it
 UNKNOWN_ENDING = "000"  # of the account numbers that do not exist
 
 
-class Fate(StrEnum):
+class Scenario(StrEnum):
     DELIVER = auto()
     REFUSE = auto()  # in the answer to the request
     FAIL = auto()  # after the request was accepted
@@ -89,18 +89,18 @@ class DeliveryStatus(StrEnum):
 
 
 _STEPS = {
-    (Fate.DELIVER, DeliveryStatus.PENDING): DeliveryStatus.DELIVERED,
-    (Fate.FAIL, DeliveryStatus.PENDING): DeliveryStatus.FAILED,
-    (Fate.REVERSE, DeliveryStatus.PENDING): DeliveryStatus.DELIVERED,
-    (Fate.REVERSE, DeliveryStatus.DELIVERED): DeliveryStatus.REVERSED,
+    (Scenario.DELIVER, DeliveryStatus.PENDING): DeliveryStatus.DELIVERED,
+    (Scenario.FAIL, DeliveryStatus.PENDING): DeliveryStatus.FAILED,
+    (Scenario.REVERSE, DeliveryStatus.PENDING): DeliveryStatus.DELIVERED,
+    (Scenario.REVERSE, DeliveryStatus.DELIVERED): DeliveryStatus.REVERSED,
 }
-_DEMO_FATES = {"996": Fate.REVERSE, "997": Fate.REFUSE, "998": Fate.FAIL, "999": Fate.STALL}
-Script = Callable[[str], tuple[Fate, Reply]]  # decides by the recipient's number
+_DEMO_SCENARIOS = {"996": Scenario.REVERSE, "997": Scenario.REFUSE, "998": Scenario.FAIL, "999": Scenario.STALL}
+Script = Callable[[str], tuple[Scenario, Reply]]  # decides by the recipient's number
 PostCallback = Callable[[str, bytes], Awaitable[None]]  # takes a provider's name and a body
 
 
-def demo_script(recipient: str) -> tuple[Fate, Reply]:
-    return _DEMO_FATES.get(recipient[-3:], Fate.DELIVER), Reply.NORMAL
+def demo_script(recipient: str) -> tuple[Scenario, Reply]:
+    return _DEMO_SCENARIOS.get(recipient[-3:], Scenario.DELIVER), Reply.NORMAL
 
 
 @dataclass(slots=True)
@@ -110,7 +110,7 @@ class Order:
     key: str  # the caller's idempotency key
     recipient: str
     amount: str  # a currency and a number, such as "KES 50.0000"
-    fate: Fate
+    fate: Scenario  # The JSON of the overview has this name.
     status: DeliveryStatus
     time_s: float = field(default_factory=time.time)
 
@@ -156,10 +156,10 @@ class Network(Provider):
         self._requests += 1
         if self.remembers_keys and key in self.by_key:
             return answer(None)
-        fate, reply = self.script(recipient)
-        if fate is Fate.REVERSE and not can_reverse:
-            fate = Fate.DELIVER
-        order = None if reply is Reply.LOSE_REQUEST else self._add(provider, key, recipient, amount, fate)
+        scenario, reply = self.script(recipient)
+        if scenario is Scenario.REVERSE and not can_reverse:
+            scenario = Scenario.DELIVER
+        order = None if reply is Reply.LOSE_REQUEST else self._add(provider, key, recipient, amount, scenario)
         response = answer(None if reply is Reply.DUPLICATE else order)
         if reply is Reply.AFTER_CALLBACK:
             await self.advance()
@@ -171,10 +171,10 @@ class Network(Provider):
             request.transport.abort()
         return response
 
-    def _add(self, provider: str, key: str, recipient: str, amount: str, fate: Fate) -> Order:
+    def _add(self, provider: str, key: str, recipient: str, amount: str, scenario: Scenario) -> Order:
         self._number += 1
-        status = DeliveryStatus.FAILED if fate is Fate.REFUSE else DeliveryStatus.PENDING
-        order = Order(self._number, provider, key, recipient, amount, fate, status)
+        status = DeliveryStatus.FAILED if scenario is Scenario.REFUSE else DeliveryStatus.PENDING
+        order = Order(self._number, provider, key, recipient, amount, scenario, status)
         self.orders[order.number] = self.by_key[key] = order
         self._unfinished.append(order)
         if len(self.orders) > ORDERS_MAX:

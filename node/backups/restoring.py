@@ -94,7 +94,7 @@ def restore_copy(site: BackupSite, plan: RestorePlan) -> tuple[Generation, Path]
             begun = restore(scratch / "fetched", prepared, config, plan.begun, known=plan.known, erasures=plan.erasures)
             _refuse_running(site)
             site.store.note(tag_of(Restore(config.cluster_id, config.node_id, plan.copy.id, str(begun), begun.behind)))
-            return begun, _take_place(prepared, site.data_folder)
+            return begun, _swap_in(prepared, site.data_folder)
         finally:
             shutil.rmtree(prepared, ignore_errors=True)
 
@@ -104,7 +104,7 @@ def _refuse_running(site: BackupSite) -> None:
         raise BackupError(f"{site.config.node_id} is still running: stop the nodes on all hosts first")
 
 
-def _take_place(prepared: Path, folder: Path) -> Path:
+def _swap_in(prepared: Path, folder: Path) -> Path:
     (folder / RESTORING).mkdir(exist_ok=True)  # No node starts while this marker exists.
     aside = next(path for number in itertools.count(1) if not (path := folder / BEFORE / str(number)).exists())
     aside.mkdir(mode=0o700, parents=True)

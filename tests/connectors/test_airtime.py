@@ -11,7 +11,7 @@ from connectors.adapters import reloadly
 from connectors.provider_http import ProviderError
 from connectors.simulator.airtime import AFRICAS_TALKING, RELOADLY
 from connectors.simulator.bills import VTPASS
-from connectors.simulator.network import DeliveryStatus, Fate, Reply
+from connectors.simulator.network import DeliveryStatus, Reply, Scenario
 from kibubu_client.country_clock import HOME
 from kibubu_shared.admin.reconciliation.statement import read_statement
 from tests.connectors.rig import PARTNER_OF
@@ -44,7 +44,7 @@ async def test_failure_after_a_delivery_reopens_the_payment(rig):
 
 @pytest.mark.parametrize("reply", [Reply.NORMAL, Reply.LOSE_ANSWER])
 async def test_payer_gets_the_voucher_and_is_not_charged_for_an_incomplete_delivery(rig, reply):
-    rig.network.script = lambda _: (Fate.DELIVER, reply)
+    rig.network.script = lambda _: (Scenario.DELIVER, reply)
     for number in range(992, 996):
         await rig.buy(RELOADLY, number)
     await rig.run_to_the_end()

@@ -15,7 +15,7 @@ from connectors.iso20022.writing import Holder, Original, Status, Writer, origin
 from connectors.listeners import serving
 from connectors.simulator import bank
 from connectors.simulator.bank import BANK, BANK_ID, HOLDER, KIBUBU_ID, TRUST_ACCOUNT
-from connectors.simulator.network import Fate, Reply
+from connectors.simulator.network import Reply, Scenario
 from node.ledger import ruleset
 from tests.connectors.rig import LOOPBACK, Rig
 from tests.connectors.test_iso20022 import detail, entry, notification, reversal_of
@@ -69,7 +69,7 @@ async def test_the_configuration_says_which_status_is_final(rig: Rig, statuses: 
 
 @pytest.mark.parametrize("reply", [Reply.LOSE_REQUEST, Reply.DUPLICATE])
 async def test_a_rejection_as_unknown_or_duplicate_is_not_refunded(rig: Rig, reply: Reply) -> None:
-    rig.network.script = lambda _: (Fate.STALL, reply)
+    rig.network.script = lambda _: (Scenario.STALL, reply)
     await rig.buy(BANK, 1)
     await rig.run_to_the_end()
     assert await rig.exchange.in_review() == [1]

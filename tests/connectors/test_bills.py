@@ -13,7 +13,7 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from connectors.adapters.vtpass import Vtpass, VtpassTable, read_holder, read_purchase, request_id_of, tokens_in
 from connectors.provider_http import Answer, NotSentError, ProviderError
 from connectors.simulator.bills import HOLDER, VTPASS, token_of
-from connectors.simulator.network import Fate, Reply
+from connectors.simulator.network import Reply, Scenario
 from tests.connectors.rig import Rig
 from tests.connectors.test_answers import bodies
 
@@ -40,7 +40,7 @@ async def test_the_payer_sees_the_holder_of_the_meter(rig: Rig) -> None:
 
 @pytest.mark.parametrize("reply", [Reply.NORMAL, Reply.LOSE_ANSWER])
 async def test_the_payer_gets_all_tokens_in_order(rig: Rig, reply: Reply) -> None:
-    rig.network.script = lambda _: (Fate.DELIVER, reply)
+    rig.network.script = lambda _: (Scenario.DELIVER, reply)
     await rig.buy(VTPASS, 995)
     await rig.run_to_the_end()
     (order,) = rig.network.orders.values()

@@ -17,7 +17,7 @@ from connectors.provider_http import ANSWER_BYTES_MAX
 from connectors.simulator.airtime import AFRICAS_TALKING, RELOADLY
 from connectors.simulator.bank import BANK
 from connectors.simulator.bills import VTPASS
-from connectors.simulator.network import Fate, Reply
+from connectors.simulator.network import Reply, Scenario
 from kibubu_shared.process.tasks import cancel_all
 from node.products.rails.servicer import payments
 from tests.connectors.rig import LOOPBACK, PARTNER_OF, Rig
@@ -38,9 +38,9 @@ async def test_a_callback_leads_to_a_query_that_settles_the_payment(rig: Rig, pr
 
 
 @EVERY_PROVIDER
-@pytest.mark.parametrize("fate", [Fate.REFUSE, Fate.FAIL])
-async def test_a_failed_purchase_is_refunded(rig: Rig, provider: str, fate: Fate) -> None:
-    rig.network.script = lambda _: (fate, Reply.NORMAL)
+@pytest.mark.parametrize("scenario", [Scenario.REFUSE, Scenario.FAIL])
+async def test_a_failed_purchase_is_refunded(rig: Rig, provider: str, scenario: Scenario) -> None:
+    rig.network.script = lambda _: (scenario, Reply.NORMAL)
     await rig.buy(provider, 1)
     await rig.run_to_the_end()
     assert (await rig.state(1), rig.money()) == (pb.STATE_FAILED, (0, 0))
@@ -56,7 +56,7 @@ async def test_a_providers_discount_is_booked(rig: Rig, provider: str) -> None:
 
 @pytest.mark.parametrize("provider", [RELOADLY, VTPASS, BANK])
 async def test_a_reversed_delivery_is_refunded(rig: Rig, provider: str) -> None:
-    rig.network.script = lambda _: (Fate.REVERSE, Reply.NORMAL)
+    rig.network.script = lambda _: (Scenario.REVERSE, Reply.NORMAL)
     await rig.buy(provider, 1)
     await rig.run_to_the_end()
     assert (await rig.state(1), rig.money()) == (pb.STATE_REVERSED, (0, 0))
@@ -64,7 +64,7 @@ async def test_a_reversed_delivery_is_refunded(rig: Rig, provider: str) -> None:
 
 @pytest.mark.parametrize("reply", [Reply.LOSE_ANSWER, Reply.SERVER_ERROR, Reply.UNREADABLE, Reply.DUPLICATE])
 async def test_without_an_answer_only_reloadly_can_be_queried(rig: Rig, reply: Reply) -> None:
-    rig.network.script = lambda _: (Fate.DELIVER, reply)
+    rig.network.script = lambda _: (Scenario.DELIVER, reply)
     await rig.buy(AFRICAS_TALKING, 1)
     await rig.buy(RELOADLY, 2)
     await rig.run_to_the_end()
@@ -128,12 +128,12 @@ async def test_an_open_breaker_claims_no_sends_until_a_trial_succeeds(rig: Rig) 
     def is_open() -> float | None:
         return rig.registry.get_sample_value("kibubu_connector_breaker_open", {"partner": "alpha"})
 
-    rig.network.script = lambda _: (Fate.DELIVER, Reply.SERVER_ERROR)
+    rig.network.script = lambda _: (Scenario.DELIVER, Reply.SERVER_ERROR)
     for number in range(1, FAULTS_TO_OPEN + 1):
         assert is_open() == 0
         await rig.buy(AFRICAS_TALKING, number)
         await rig.work()
-    rig.network.script = lambda _: (Fate.DELIVER, Reply.NORMAL)
+    rig.network.script = lambda _: (Scenario.DELIVER, Reply.NORMAL)
     for provider, number in ((AFRICAS_TALKING, 11), (AFRICAS_TALKING, 12), (RELOADLY, 13)):
         await rig.buy(provider, number)
     await rig.work()
@@ -144,7 +144,7 @@ async def test_an_open_breaker_claims_no_sends_until_a_trial_succeeds(rig: Rig) 
 
 
 async def test_refused_numbers_do_not_open_the_breaker(rig: Rig) -> None:
-    rig.network.script = lambda _: (Fate.REFUSE, Reply.NORMAL)
+    rig.network.script = lambda _: (Scenario.REFUSE, Reply.NORMAL)
     for number in range(1, 2 * FAULTS_TO_OPEN + 3):
         await rig.buy([AFRICAS_TALKING, RELOADLY][number % 2], number)
         await rig.work()
@@ -284,9 +284,9 @@ async def test_sends_that_finish_during_a_claim_start_the_next_claim_at_once(rig
 
 
 async def test_stopping_finishes_the_claimed_payments(rig: Rig) -> None:
-    def stop(msisdn: str) -> tuple[Fate, Reply]:
+    def stop(msisdn: str) -> tuple[Scenario, Reply]:
         running.cancel()
-        return Fate.DELIVER, Reply.NORMAL
+        return Scenario.DELIVER, Reply.NORMAL
 
     rig.network.script = stop
     await rig.buy(AFRICAS_TALKING, 1)
@@ -298,7 +298,7 @@ async def test_stopping_finishes_the_claimed_payments(rig: Rig) -> None:
 
 @pytest.mark.parametrize("provider", ["reloadly", "vtpass"])
 async def test_reversal_is_booked_although_the_leader_dies_after_its_callback(rig: Rig, provider: str) -> None:
-    rig.network.script = lambda _: (Fate.REVERSE, Reply.NORMAL)
+    rig.network.script = lambda _: (Scenario.REVERSE, Reply.NORMAL)
     await rig.buy(provider, 1)
     for _ in range(2):
         await rig.work()

@@ -13,7 +13,7 @@ from kibubu.rails.v1 import rails_pb2 as pb
 
 from connectors.partner import Partner
 from connectors.simulator.airtime import AFRICAS_TALKING
-from connectors.simulator.network import DeliveryStatus, Fate, Reply
+from connectors.simulator.network import DeliveryStatus, Reply, Scenario
 from kibubu_client.errors import KibubuError
 from tests.connectors.rig import PARTNER_OF, Rig, number_of
 from tests.service.products.rails.exchange import PRICE_MINOR
@@ -34,7 +34,7 @@ async def misbehave(rig: Rig, provider: str, seed: int) -> None:
     chance = random.Random(seed)
     plans = {
         number_of(provider, number): (
-            chance.choice([*Fate, Fate.DELIVER, Fate.DELIVER]),
+            chance.choice([*Scenario, Scenario.DELIVER, Scenario.DELIVER]),
             chance.choice([*Reply, *[Reply.NORMAL] * 6]),
         )
         for number in range(1, PURCHASES + 1)

@@ -20,7 +20,7 @@ from kibubu.standing_orders.v1 import standing_orders_pb2
 from cluster.setup.demo import DEMO_PIN
 from cluster.setup.initial_data import FirstAccount, create_accounts
 from cluster.setup.products import ROUTES_FILE
-from connectors.simulator.network import Fate
+from connectors.simulator.network import Scenario
 from kibubu_client.country_clock import clock_of
 from kibubu_shared.admin.calls import ask_leader
 from kibubu_shared.admin.ids import new_id
@@ -38,7 +38,7 @@ _PARTNER_PAYMENTS = (
     (pb.PAYMENT_KIND_PAY_UTILITY, "power", "1000000{}999", 0, rails_pb2.STATE_ACCEPTED),
     (pb.PAYMENT_KIND_SEND_TO_BANK, "bank", "100000{}999", 1_300, rails_pb2.STATE_ACCEPTED),
 )
-_FATES = (Fate.DELIVER, Fate.FAIL)
+_SCENARIOS = (Scenario.DELIVER, Scenario.FAIL)
 
 
 async def settles(read, wanted, what):
@@ -119,7 +119,7 @@ class OpenItems(Wallets):
         return {"request_id": new_id(), "msisdn": self.phones[name], "currency": "KES", "pin": DEMO_PIN}
 
     async def _pay_partners(self):
-        """Make each partner payment once for each fate. All but the first kind may stay open for a week."""
+        """Make each partner payment once for each scenario. All but the first kind may stay open for a week."""
         routes = tomllib.loads(ROUTES_FILE.read_text())
         for partner in (UNSERVED, "vtpass", "bank"):
             routes["partners"][partner]["review_after_s"] = 7 * 86_400
@@ -127,16 +127,16 @@ class OpenItems(Wallets):
         body = tomli_w.dumps(routes).encode()
         await self.ask(config_pb2.PutDocumentRequest(request_id=new_id(), kind="rails", body=body, author="test"))
         for kind, institution, pattern, _, state in _PARTNER_PAYMENTS:
-            for at, fate in enumerate(_FATES):
+            for at, scenario in enumerate(_SCENARIOS):
                 payee = pattern.format(at)
                 payment_id = await self.pay("buyer", kind, AMOUNT_MINOR, institution=institution, payee=payee)
-                self._payments[payee] = payment_id, state, fate
+                self._payments[payee] = payment_id, state, scenario
 
     @property
     def partner_payments(self):
         return len(self._payments)
 
-    async def check_partner_states(self, wanted=lambda state, _fate: state):
+    async def check_partner_states(self, wanted=lambda state, _scenario: state):
         async def read():
             requests = [rails_pb2.GetOutgoingPaymentRequest(payment_id=one[0]) for one in self._payments.values()]
             return [(await self.ask(request)).payment.state for request in requests]
@@ -147,15 +147,15 @@ class OpenItems(Wallets):
         """Have the partners deliver half of the payments, and fail the others."""
 
         async def stalled():
-            return sorted(one.recipient for one in network.orders.values() if one.fate is Fate.STALL)
+            return sorted(one.recipient for one in network.orders.values() if one.fate is Scenario.STALL)
 
         await settles(stalled, sorted(self._payments), "the partners' stalled orders")
         for order in network.orders.values():
-            if order.fate is Fate.STALL:
+            if order.fate is Scenario.STALL:
                 order.fate = self._payments[order.recipient][2]
                 network._unfinished.append(order)
-        ends = {Fate.DELIVER: rails_pb2.STATE_SETTLED, Fate.FAIL: rails_pb2.STATE_FAILED}
-        await self.check_partner_states(lambda _state, fate: ends[fate])
+        ends = {Scenario.DELIVER: rails_pb2.STATE_SETTLED, Scenario.FAIL: rails_pb2.STATE_FAILED}
+        await self.check_partner_states(lambda _state, scenario: ends[scenario])
         await self.holds("buyer", FUNDS_MINOR - sum(AMOUNT_MINOR + fee for *_, fee, _ in _PARTNER_PAYMENTS))
 
     async def check_day(self):

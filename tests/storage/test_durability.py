@@ -103,7 +103,7 @@ def test_old_data_is_moved_aside_only_while_the_node_cannot_start(disk: Durabili
     renames = disk.before(Path, "rename", lambda *_: disk.unsynced(folder))
     unblocking = disk.before(shutil, "rmtree", lambda _: disk.unsynced(folder) + disk.unsynced_under(aside.parent))
     aside = folder / restoring.BEFORE / "1"
-    assert restoring._take_place(prepared, folder) == aside
+    assert restoring._swap_in(prepared, folder) == aside
     assert renames[0] == []
     assert_all_synced(unblocking)
     assert not (folder / RESTORING).exists()

@@ -17,7 +17,7 @@ def parse_arkesel(call: HttpCall, service_code: str) -> Step:
     session_id, msisdn = session_of(body, "sessionID"), msisdn_of(body, "msisdn", call.currency)
     typed = input_of(body, "userData")
     echo = {"sessionID": session_id, "userID": body.get("userID", ""), "msisdn": body["msisdn"]}
-    if fields.truth_of(body, "newSession"):
+    if fields.boolean_of(body, "newSession"):
         return Step(Phase.BEGIN, session_id, msisdn, tail=tail_of(typed[0], service_code), echo=echo)
     return Step(Phase.INPUT, session_id, msisdn, typed, echo=echo)
 
@@ -84,7 +84,7 @@ def parse_nalo(call: HttpCall, service_code: str) -> Step:
     echo = {"USERID": body.get("userid", ""), "MSISDN": body["msisdn"]}
     if session_id:
         echo["SESSIONID"] = session_id
-    if fields.truth_of(body, "msgtype"):
+    if fields.boolean_of(body, "msgtype"):
         return Step(Phase.BEGIN, session_id, msisdn, tail=tail_of(typed[0], service_code), echo=echo)
     return Step(Phase.INPUT, session_id, msisdn, typed, echo=echo)
 

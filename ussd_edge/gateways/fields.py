@@ -124,7 +124,7 @@ def msisdn_of(fields: Fields, name: str, currency: str) -> str:
     return value.lstrip("+")
 
 
-def truth_of(fields: Fields, name: str) -> bool:
+def boolean_of(fields: Fields, name: str) -> bool:
     value = _value(fields, name).lower()
     if value not in _TRUE | _FALSE:
         raise BadRequestError(f"{name}: must be true or false")

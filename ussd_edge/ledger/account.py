@@ -20,7 +20,7 @@ async def answer_account(reader: PhoneReader, ids: StepIds, ask: asks.AskOfAccou
     client, msisdn, currency = reader.client, reader.msisdn, reader.currency
     match ask:
         case asks.AskPastPayees(only):
-            return Answer("ok", habits=_habits(await reader.habits(only or 0)))
+            return Answer("ok", past_payees=_past_payees(await reader.habits(only or 0)))
         case asks.AskBalance():
             return await _balance(reader, ids, ask)
         case asks.AskIdentity(number):
@@ -96,19 +96,19 @@ def _returnable(one: payments_pb2.Returnable) -> ListItem:
 
 
 def recent_payees(payees: Sequence[payments_pb2.PastPayment]) -> Answer:
-    return Answer("ok", habits=PastPayees(tuple(map(_habit, payees))))
+    return Answer("ok", past_payees=PastPayees(tuple(map(_past_payment, payees))))
 
 
-def _habits(found: payments_pb2.Habits) -> PastPayees:
+def _past_payees(found: payments_pb2.Habits) -> PastPayees:
     return PastPayees(
-        payees=tuple(map(_habit, found.payees)),
-        tills=tuple(map(_habit, found.tills)),
-        billers=tuple(map(_habit, found.billers)),
-        last=_habit(found.last) if int(found.last.kind) in OF_KIND else None,
+        payees=tuple(map(_past_payment, found.payees)),
+        tills=tuple(map(_past_payment, found.tills)),
+        billers=tuple(map(_past_payment, found.billers)),
+        last=_past_payment(found.last) if int(found.last.kind) in OF_KIND else None,
     )
 
 
-def _habit(past: payments_pb2.PastPayment) -> PastPayment:
+def _past_payment(past: payments_pb2.PastPayment) -> PastPayment:
     return PastPayment(Order(Kind(past.kind), past.payee, past.amount_minor, past.reference), past.payee_name)
 
 

@@ -15,7 +15,7 @@ from ussd_edge.menu import answers, asks
 from ussd_edge.menu.answers import PROCESSING, SESSION_LOST, STOPPABLE, UNKNOWN, Answer, ListItem, Loan
 from ussd_edge.menu.orders import OUTGOING, Kind, Order
 from ussd_edge.session_memory import ShownQuote, ShownScreens
-from ussd_edge.step_ids import StepIds, what_of
+from ussd_edge.step_ids import StepIds, purpose_of
 
 RECEIPT_CHARACTERS = 10
 _PaymentKind = payments_pb2.PaymentKind.ValueType
@@ -118,7 +118,7 @@ class PaymentAnswers:
         payment = self._filled(payments_pb2.Payment(), order)
         if not needs_quote and (quote := await self._reader.quote(payment)) is not None:
             return _quoted(quote)
-        what = what_of(order)
+        what = purpose_of(order)
         shown_quote = await self._shown.quote(ask.screen, what) if needs_quote else None
         if shown_quote is not None:
             return _answer_of_shown(shown_quote)
@@ -143,7 +143,7 @@ class PaymentAnswers:
         payment.payment_id = self._ids.of_payment(order, step)
         payment.question_max = payments_pb2.QUESTION_ID_DIGITS
         payment.save_biller = order.kind is Kind.PAY_BILL
-        shown_quote = await self._shown.quote(ask.screen, what_of(order)) if order.needs_quote else None
+        shown_quote = await self._shown.quote(ask.screen, purpose_of(order)) if order.needs_quote else None
         if shown_quote is not None:
             payment.quote = shown_quote.sealed_quote
         if offer is not None:  # without an offer, the confirmation of a duplicate could not be remembered
@@ -176,7 +176,7 @@ class PaymentAnswers:
             return Answer(SESSION_LOST)
         if outcome.stop_until_ns and outcome.duplicate:
             # a retry returns the first outcome, not the current state
-            return await self._made(request.payment.payment_id)
+            return await self._look_up_payment(request.payment.payment_id)
         if order.kind is Kind.SETTLE_TO_BANK and outcome.status_name == "payee_not_found":
             return Answer("quote_has_expired")  # the registered account has changed since it was shown
         return _answer_of(outcome, shown_quote)
@@ -227,7 +227,7 @@ class PaymentAnswers:
                 return fallback_id
         return payment_id
 
-    async def _made(self, payment_id: bytes, unless_found: str = UNKNOWN) -> Answer:
+    async def _look_up_payment(self, payment_id: bytes, unless_found: str = UNKNOWN) -> Answer:
         found = await self._client.lookup_payment(payment_id, self._msisdn)
         answer = _answer_of(found.outcome, None)
         if found.payment.kind == payments_pb2.PAYMENT_KIND_PAY_REQUEST:
@@ -241,7 +241,7 @@ class PaymentAnswers:
     async def _stop(self, ask: asks.AskOfStop) -> Answer:
         if isinstance(ask, asks.AskPaymentState | asks.AskDroppedPayment):
             unless_found = answers.NOT_MADE if isinstance(ask, asks.AskDroppedPayment) else UNKNOWN
-            return await self._made(await self._payment_id(ask.order, ask.step), unless_found)
+            return await self._look_up_payment(await self._payment_id(ask.order, ask.step), unless_found)
         if isinstance(ask, asks.AskStoppable):
             found = await self._client.stoppable(self._msisdn, self._currency)
             waiting = tuple(ListItem(one.number, one.payee_name, one.amount_minor) for one in found)

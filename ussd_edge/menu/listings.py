@@ -44,20 +44,20 @@ class _Listing:
 
 
 def _payees(state: MenuState, answer: Answer) -> Choices:
-    for one in answer.habits.tills if state.place.field is fields.TILL else answer.habits.payees:
+    for one in answer.past_payees.tills if state.place.field is fields.TILL else answer.past_payees.payees:
         payee = one.order.payee
         yield state.words.name_and_number(one.name, payee, LISTED_NAME_SEPTETS_MAX), (*state.accepted, payee)
 
 
 def _billers(state: MenuState, answer: Answer) -> Choices:
-    for one in answer.habits.billers:
+    for one in answer.past_payees.billers:
         paybill, reference = one.order.payee, one.order.reference
         given = (paybill, reference) if state.place.field is fields.PAYBILL else (f"{paybill} {reference}",)
         yield f"{_name(state, one.name, paybill)} {to_gsm(reference)}", (*state.accepted, *given)
 
 
 def _last_payment(state: MenuState, answer: Answer) -> Choices:
-    if (last := answer.habits.last) is not None:
+    if (last := answer.past_payees.last) is not None:
         order, amount = last.order, state.words.currency.plain(last.order.amount_minor)
         journey = journeys.OF_KIND[order.kind]
         given = (order.payee, order.reference, amount) if order.kind is Kind.PAY_BILL else (order.payee, amount)

@@ -191,13 +191,13 @@ def _listed(words: Words, menu: Menu, hidden: frozenset[Item], has_paid: bool = 
         for item, key in words.layout.keyed(menu).items()
         if item not in hidden
         and key not in SHORTCUTS
-        and _has_use(words, item)
+        and _is_useful(words, item)
         and (has_paid or item is not j.PAY_AGAIN)
         if isinstance(item, Journey) or _listed(words, item, hidden)
     )
 
 
-def _has_use(words: Words, item: Item) -> bool:
+def _is_useful(words: Words, item: Item) -> bool:
     return item is not j.LANGUAGE or len(words.layout.languages) > 1
 
 
@@ -217,4 +217,4 @@ def _of_locked_pin(words: Words, profile: Profile) -> tuple[str, ...]:
 def _lines(words: Words, items: Items) -> tuple[str, ...]:
     """Return the main menu's lines for these items, in ascending order of their keys."""
     keyed = words.layout.keyed(words.layout.home).items()
-    return tuple(f"{key} {words(item.item)}" for item, key in keyed if item in items and _has_use(words, item))
+    return tuple(f"{key} {words(item.item)}" for item, key in keyed if item in items and _is_useful(words, item))

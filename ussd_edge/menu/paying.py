@@ -209,7 +209,7 @@ def _pay(state: MenuState, order: Order, pin: str) -> Asking[Mark]:
     if _is_of_last_field(state, answer.status) and (state.offer is not None or not state.is_newest):
         text = f"{state.words(texts.NOT_PAID)} {refused(state.words, answer, order)}"
         return InputResult(text, state.filled_in[:-1], digest=(yield asks.AskDigest(pin)).digest)
-    return _made(state, order, answer)
+    return _mark_of_payment(state, order, answer)
 
 
 def _is_of_last_field(state: MenuState, status: str) -> bool:
@@ -217,10 +217,12 @@ def _is_of_last_field(state: MenuState, status: str) -> bool:
 
 
 def _answer(state: MenuState, order: Order, text: str) -> Asking[Mark]:
-    return _made(state, order, (yield asks.AskAnswerChallenge(order, text, state.paid_step, state.screen, state.offer)))
+    return _mark_of_payment(
+        state, order, (yield asks.AskAnswerChallenge(order, text, state.paid_step, state.screen, state.offer))
+    )
 
 
-def _made(state: MenuState, order: Order, answer: Answer) -> Mark:
+def _mark_of_payment(state: MenuState, order: Order, answer: Answer) -> Mark:
     if answer.stop_s and (answer.status == STOPPABLE or not state.is_newest):
         state.paid = answer
         return Stoppable(answer.stop_s)

@@ -247,7 +247,7 @@ def _take(state: MenuState, text: str) -> Asking[None]:
         yield from _take_other(state, text)
     elif place.field is fields.LANGUAGE:
         chosen = state.words.layout.languages[int(read) - 1]
-        state.speak(chosen if chosen in state.phone.words_of else state.language)
+        state.set_language(chosen if chosen in state.phone.words_of else state.language)
         state.go(())
     elif place.is_last:
         yield from state.settle(read, services.do(state, read))

@@ -74,7 +74,7 @@ class MenuState(Struct, gc=False):
     is_provisional: bool = False  # the reading of an input depended on later inputs, so a longer path may change it
     _order: tuple[Place, Order | None] | None = None  # caches the order of a place
 
-    def speak(self, language: str) -> None:
+    def set_language(self, language: str) -> None:
         self.language, self.words = language, self.phone.words_of[language]
 
     @property

@@ -227,7 +227,7 @@ def _text(details: feed_pb2.PaymentEvent, timestamp_ns: int, side: Party, writer
     if is_for_programs and side.sentence in _MPESA_RECEIPTS:
         text = _mpesa_receipt(details, side, fields, writer)
         return _with_savings(text, details, writer) if side.sentence == sentences.RETURNED else text
-    news = joined(writer.say(side.sentence, **fields), *_what_next(details, side, writer))
+    news = joined(writer.say(side.sentence, **fields), *_next_steps(details, side, writer))
     if side.sentence == sentences.RETURNED:
         news = _with_savings(news, details, writer)
     if side.taxes:
@@ -333,7 +333,7 @@ def _payee_number(details: feed_pb2.PaymentEvent) -> str:
     return details.payment.payee if as_typed or not details.payee_msisdn else details.payee_msisdn
 
 
-def _what_next(details: feed_pb2.PaymentEvent, side: Party, writer: SmsFormatter) -> Iterator[str]:
+def _next_steps(details: feed_pb2.PaymentEvent, side: Party, writer: SmsFormatter) -> Iterator[str]:
     if side.sentence == sentences.WAITING:
         to_cancel = writer.dial(sentences.TO_CANCEL, STOP_A_PAYMENT)
         yield to_cancel or writer.say(sentences.TO_CANCEL, code=writer.style.brand)

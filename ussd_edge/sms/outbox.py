@@ -171,13 +171,13 @@ class Outbox:
                 if len(self._ended) < self._in_flight:
                     await asyncio.sleep(limits.SETTLE_S)  # let more attempts finish, to store them together
                 self._settle()
-            next_due_s = self._begin_what_is_due()
+            next_due_s = self._start_due_attempts()
             await asyncio.sleep(0)  # expired messages finish without awaiting, so yield to the feed reader
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(min(max(next_due_s, 0.0), IDLE_S_MAX)):
                     await self._changed.wait()
 
-    def _begin_what_is_due(self) -> float:
+    def _start_due_attempts(self) -> float:
         """Start the attempts that are due, and return the seconds until more may be due."""
         oldest_sent_ns, knows_ages = self._cluster_clock.now_ns - self._age_ns_max, self._knows_ages()
         begin = asyncio.get_running_loop().create_task

@@ -176,8 +176,8 @@ class Standby:
         reported_changes, reported_position = -1, 0
         while True:
             changes, (position, _) = self._store.changes, self._store.cursor or (0, 0)
-            has_news = changes != reported_changes or position - reported_position > limits.UNREPORTED_ENTRIES_MAX
-            progress = self._progress() if has_news else None
+            is_report_due = changes != reported_changes or position - reported_position > limits.UNREPORTED_ENTRIES_MAX
+            progress = self._progress() if is_report_due else None
             response = await self._lease.ask(HoldLeaseRequest(progress=progress))
             if response is not None and (not response.lease_ms or response.is_wanted_by_another):
                 return response.is_wanted_by_another

@@ -42,7 +42,7 @@ class OutboxStoreError(Exception):
     """The state file cannot be opened, or another outbox is using it."""
 
 
-def _close_to_others(path: Path) -> None:
+def _make_private(path: Path) -> None:
     """Make the files private, because they hold customers' messages.
 
     SQLite gives new side files the main file's mode.
@@ -58,7 +58,7 @@ class OutboxStore:
         self.changes = 0  # increases whenever a message is queued or finished
         try:
             path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-            _close_to_others(path)
+            _make_private(path)
             self._db = sqlite3.connect(path, isolation_level=None, timeout=0)
             self._db.execute("PRAGMA locking_mode = EXCLUSIVE")
             self._db.execute("PRAGMA journal_mode = WAL")
