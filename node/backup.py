@@ -16,8 +16,8 @@ from pathlib import Path
 
 from kibubu_shared.process.key_formats import master_fingerprints_in
 from kibubu_shared.process.restic import BackupError
-from node.backups.node_store import FAILURES, store_config
 from node.backups.restoring import loss_of
+from node.backups.storing import FAILURES, store_config
 from node.ledger.generation import Generation, parse_generation
 from node.service.config import NodeConfig, erasure_lists, load_config
 from node.storage.backup import restore, take

@@ -23,9 +23,8 @@ from kibubu_shared.process.observability import start_observability
 from kibubu_shared.process.restic import BackupError, Restic, ResticError, is_append_only
 from node.backups import maintenance
 from node.backups.catalog import LATEST, REPAIR_ADVICE, Catalog, Copy, Retention
-from node.backups.node_store import FAILURES, store_config
 from node.backups.restoring import age_of, plan_restore, restore_copy
-from node.backups.storing import BackupSite, remove_outdated, store_copy
+from node.backups.storing import FAILURES, BackupSite, remove_outdated, store_config, store_copy
 from node.service.config import load_config
 from node.storage.books.ledger_store import StoreConfig
 from node.storage.manifest import BACKUP_FAILED

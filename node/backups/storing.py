@@ -11,14 +11,34 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from kibubu_shared.process.config import ConfigError
 from kibubu_shared.process.restic import BackupError, Restic, StoreLockedError
 from node.backups.catalog import Catalog, Copy, Retention, Upload, tag_of
 from node.ledger import generation
+from node.ledger.history import BrokenHistoryError
+from node.ledger.ruleset import UnknownRulesError
+from node.service.config import NodeConfig
 from node.storage.backup import is_running, restore, take
+from node.storage.books.ledger_db import ForeignDataError
 from node.storage.books.ledger_store import LedgerStore, StoreConfig
+from node.storage.damage import STORAGE_FAILURES, DamagedFolderError
 from node.storage.data_folder import open_data_folder
-from node.storage.disk.host import own_folder
+from node.storage.disk.free_space import map_bytes_for
+from node.storage.disk.host import FolderInUseError, own_folder
+from node.storage.journal.errors import RaftLogError
 from node.storage.manifest import LAST_BACKUP, LAST_CHECKED_BACKUP, Manifest, write_mark
+from node.storage.snapshot_files import SnapshotError
+
+# The errors that `python -m node.backup` and `python -m node.backups` report without a traceback.
+FAILURES = (
+    BackupError, BrokenHistoryError, ConfigError, DamagedFolderError, FolderInUseError, ForeignDataError, RaftLogError,
+    SnapshotError, UnknownRulesError, OSError, ValueError, *STORAGE_FAILURES,
+)  # fmt: skip
+
+
+def store_config(config: NodeConfig) -> StoreConfig:
+    map_bytes = map_bytes_for(config.data_dir, config.map_gib)
+    return StoreConfig(config.cluster_id, config.node_id, map_bytes=map_bytes, reserve_bytes=config.reserve_mib << 20)
 
 
 @dataclass(frozen=True, slots=True)

@@ -41,7 +41,7 @@ from ussd_edge.sms.gateways.africastalking import AfricasTalkingSms
 from ussd_edge.sms.gateways.file_sink import FileSink
 from ussd_edge.sms.gateways.smpp import SmppPool, SmppSettings
 from ussd_edge.sms.interface import SmsGateway
-from ussd_edge.sms.settings import OutboxSettings
+from ussd_edge.sms.outbox import OutboxSettings
 
 _MakeGateway = Callable[[Callable[[str], None]], SmsGateway]  # its argument counts delivery reports
 _START_RULE = "now, beginning or a time such as 2026-12-19T14:05"

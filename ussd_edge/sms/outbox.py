@@ -5,26 +5,45 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
 import random
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from kibubu_client import AheadOfLogError, Client
 from ussd_edge.menu.texts import Sentences
 from ussd_edge.sms import limits
+from ussd_edge.sms.formatting import Style
 from ussd_edge.sms.gateways.file_sink import FileSink
 from ussd_edge.sms.interface import SmsGateway
 from ussd_edge.sms.limits import IDLE_S_MAX, RETRY_S_MAX, RETRY_S_MIN, WAITING_MAX
 from ussd_edge.sms.metrics import Metrics, ShardGauges
 from ussd_edge.sms.sending import Outcome, Queue, QueuedSms, SendRate, attempt
-from ussd_edge.sms.settings import OutboxSettings
 from ussd_edge.sms.shard_assignment import EVERYTHING, ShardAssignment, place_of
-from ussd_edge.sms.source import Source, first_position
+from ussd_edge.sms.source import Source, end_of_the_log, place_at
 from ussd_edge.sms.store import OutboxStore
 
 _log = logging.getLogger("kibubu.sms")
 _SECOND_NS = 1_000_000_000
+
+
+@dataclass(frozen=True, slots=True)
+class OutboxSettings:
+    """An outbox's settings. The starting point applies only while the store has no cursor."""
+
+    style: Style
+    from_beginning: bool = False  # start at the beginning of the log, not at its end
+    from_ns: int = 0  # if set, start at this time
+    age_s_max: int = limits.AGE_S_DEFAULT
+    senders: int = limits.SENDERS_DEFAULT  # for each shard
+    texts_per_second_max: float = math.inf  # for all shards together
+
+
+async def first_position(client: Client, settings: OutboxSettings) -> int:
+    if settings.from_ns:
+        return await place_at(client, settings.from_ns)
+    return 1 if settings.from_beginning else await end_of_the_log(client)
 
 
 class Outbox:

@@ -19,7 +19,6 @@ from ussd_edge.sms.interface import Sms
 from ussd_edge.sms.limits import ONE_SMS_SEPTETS_MAX
 from ussd_edge.sms.messages import AS_TYPED, FOR_A_NUMBER, TO_A_MERCHANT, cut, messages_of
 from ussd_edge.sms.sentences import AGENT_IS_PAYEE, AGENT_IS_PAYER, FULL_ENDING, SHORT_ENDING, Ending, when_done
-from ussd_edge.sms.settings import OutboxSettings
 from ussd_edge.sms.shard_assignment import Place, ShardAssignment, place_of
 
 _COLUMNS = (
@@ -131,12 +130,6 @@ def _text(
 @cache
 def _sentences(news: str, ending: Ending, wanted: tuple[bool, ...]) -> tuple[str, ...]:
     return (news, *(sentence for sentence, is_wanted in zip(ending, wanted, strict=True) if is_wanted))
-
-
-async def first_position(client: Client, settings: OutboxSettings) -> int:
-    if settings.from_ns:
-        return await place_at(client, settings.from_ns)
-    return 1 if settings.from_beginning else await end_of_the_log(client)
 
 
 async def end_of_the_log(client: Client) -> int:

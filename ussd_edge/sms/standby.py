@@ -25,10 +25,9 @@ from ussd_edge.sms import limits
 from ussd_edge.sms.interface import Sms, SmsGateway
 from ussd_edge.sms.limits import DRAIN_S_MAX, RENEW_EVERY_S
 from ussd_edge.sms.metrics import Metrics
-from ussd_edge.sms.outbox import Outbox
-from ussd_edge.sms.settings import OutboxSettings
+from ussd_edge.sms.outbox import Outbox, OutboxSettings, first_position
 from ussd_edge.sms.shard_assignment import EarlierShard, Place, ShardAssignment, place_of
-from ussd_edge.sms.source import Source, first_position
+from ussd_edge.sms.source import Source
 from ussd_edge.sms.store import OutboxStore
 
 _UPTIME = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)

@@ -35,8 +35,7 @@ from ussd_edge.sms.interface import (
 )
 from ussd_edge.sms.limits import IN_ORDER_ATTEMPTS
 from ussd_edge.sms.metrics import Metrics, SmsOutcomeLog
-from ussd_edge.sms.outbox import Outbox, pause_s
-from ussd_edge.sms.settings import OutboxSettings
+from ussd_edge.sms.outbox import Outbox, OutboxSettings, pause_s
 from ussd_edge.sms.shard_assignment import ShardAssignment
 from ussd_edge.sms.source import place_at
 from ussd_edge.sms.store import OutboxStore, OutboxStoreError

@@ -19,7 +19,7 @@ from tests.ussd_edge.sms.test_standby import Machine, books, pay, until  # noqa:
 from ussd_edge.sms.formatting import Style
 from ussd_edge.sms.interface import Sms
 from ussd_edge.sms.metrics import Metrics, SmsOutcomeLog
-from ussd_edge.sms.settings import OutboxSettings
+from ussd_edge.sms.outbox import OutboxSettings
 from ussd_edge.sms.standby import Lease, Standby, run_shards
 
 pytestmark = pytest.mark.timeout(300)

@@ -19,7 +19,7 @@ from tests.ussd_edge.sms.events import WORDS_OF
 from ussd_edge.sms.formatting import Style
 from ussd_edge.sms.interface import OnPart, Sms, SmsFailedError, ignore
 from ussd_edge.sms.metrics import Metrics
-from ussd_edge.sms.settings import OutboxSettings
+from ussd_edge.sms.outbox import OutboxSettings
 from ussd_edge.sms.standby import Lease, Standby
 from ussd_edge.sms.store import OutboxStore
 
