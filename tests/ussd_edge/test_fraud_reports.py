@@ -195,5 +195,5 @@ def test_every_screen_is_one_page(language):
         next(asking)
         with pytest.raises(StopIteration) as stop:  # noqa: PT012
             while True:
-                asking.send(Answer(status, tries_left=2, rails=rails, report=result))
+                asking.send(Answer(status, tries_left=2, rails=rails, response=result))
         assert "\n98 " not in stop.value.value.text
