@@ -35,7 +35,7 @@ def write_card(card: Card, folder: Path) -> None:
 def card_text(card: Card) -> str:
     return _TEMPLATES.get_template("card.md.template").render(
         card, trial_tables=_markdown(_trial_tables(card)), later_tables=_markdown(later_tables(card["report"])),
-        borders=_markdown([_borders(Costs(**card["costs"]), stakes_in(card))]), assumed=ASSUMED,
+        thresholds=_markdown([_thresholds(Costs(**card["costs"]), stakes_in(card))]), assumed=ASSUMED,
         retries=RETRIES_MAX, theft_rails=sum(THEFT_RAILS.values()), scam_rails=sum(SCAM_RAILS.values()),
         mule_rails=MULE_RAILS_SHARE, victims_target=TARGETS["victims"],
     )  # fmt: skip
@@ -61,15 +61,15 @@ def later_tables(report: Card) -> list[Table]:
     return [kinds, *([friction.rows_of(groups, report["days"])] if groups else []), rarer]
 
 
-def _borders(costs: Costs, stakes: Stakes) -> Table:
+def _thresholds(costs: Costs, stakes: Stakes) -> Table:
     rows = [["amount in KES", "challenged from a probability of", "held from, if no challenge is possible"]]
     shares = {"": 1.0}
     if stakes.inside_share < 1:
         shares = {" that leaves the cluster": 1.0, " to a wallet, till or paybill": stakes.inside_share}
     for (payee, share), amount in product(shares.items(), (100, 1_000, 10_000, 100_000)):
         stake_minor = share * (amount * 100 + stakes.harm_minor)
-        borders = (border(stake_minor, costs) for border in (challenge_probability, hold_probability))
-        rows.append([f"{amount:,}{payee}", *(f"{border:.4f}" for border in borders)])
+        thresholds = (threshold(stake_minor, costs) for threshold in (challenge_probability, hold_probability))
+        rows.append([f"{amount:,}{payee}", *(f"{threshold:.4f}" for threshold in thresholds)])
     return rows
 
 

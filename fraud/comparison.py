@@ -69,14 +69,14 @@ def fixed_rules(_rows: Rows, _labels: Labels, _seed: int) -> Scorer:
     return score
 
 
-def _squeezed(rows: Rows) -> Rows:
+def _signed_log(rows: Rows) -> Rows:
     return np.sign(rows) * np.log1p(np.abs(rows))
 
 
 def logistic_regression(rows: Rows, labels: Labels, seed: int) -> Scorer:
-    scaler = StandardScaler().fit(_squeezed(rows))
-    model = LogisticRegression(max_iter=150, random_state=seed).fit(scaler.transform(_squeezed(rows)), labels)
-    return lambda more: np.asarray(model.predict_proba(scaler.transform(_squeezed(more)))[:, 1], dtype=np.float64)
+    scaler = StandardScaler().fit(_signed_log(rows))
+    model = LogisticRegression(max_iter=150, random_state=seed).fit(scaler.transform(_signed_log(rows)), labels)
+    return lambda more: np.asarray(model.predict_proba(scaler.transform(_signed_log(more)))[:, 1], dtype=np.float64)
 
 
 def light_gbm(rows: Rows, labels: Labels, seed: int) -> Scorer:

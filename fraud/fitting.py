@@ -107,8 +107,8 @@ def fit(
     `rows` (n, features) must be in time order. `labels` are 0 or 1, and `moments` are the rows' times in any unit.
     `monotone` has 1 for each feature whose increase must never lower the score.
     """
-    border = moments[0] + (moments[-1] - moments[0]) * (1.0 - SLICE)
-    early, late = moments < border, moments >= border
+    cutoff = moments[0] + (moments[-1] - moments[0]) * (1.0 - SLICE)
+    early, late = moments < cutoff, moments >= cutoff
     choices: list[_Choice] = []
     best = _Choice(budget.settings[0], trees=min(300, budget.trees_max), auprc=-1.0)
     if not budget.is_settled and min(labels[late].sum(), labels[early].sum()) >= FRAUDS_TO_STOP_MIN:

@@ -12,14 +12,13 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from fraud import drift
+from fraud import DataError, LeakError, drift
 from fraud.card import Card, write_card
 from fraud.evaluate import fit_platt, leak_message, leaky_features, platt, prior_shift
 from fraud.fitting import Budget, Echo, Fitted, file_of, fit
 from fraud.holdout import report
 from fraud.model import MODEL_FILE, sha256_of
 from fraud.model_file import read_trees
-from fraud.paysim.errors import DataError, LeakError
 from fraud.simulate import SimulatedHistory
 from fraud.stakes import PLAIN, Stakes
 from node.ledger import features
@@ -32,7 +31,7 @@ HONEST_ROWS_MAX = 300_000
 SIZE_RANGE = (0.5, 30.0)  # as multiples of the median amount
 HARM_SIZE_RANGE = (1.0, 10.0)  # amounts matter less if every fraud also does a fixed harm
 GOLDEN_ROWS = 24
-NEVER_FALLS = ("payee_is_new", "drained_share_1h", "new_payees_1d")  # risk may only rise with these
+MONOTONE_FEATURES = ("payee_is_new", "drained_share_1h", "new_payees_1d")  # risk may only rise with these
 
 
 class Split:
@@ -114,7 +113,7 @@ def train(
             "l2": fitted.l2,
             "features_a_tree": fitted.share,
             "settings_tried": fitted.tried,
-            "monotone": list(NEVER_FALLS) if budget.is_monotone else [],
+            "monotone": list(MONOTONE_FEATURES) if budget.is_monotone else [],
         },
         "report": later,
         "golden": _golden(history, raw),
@@ -150,7 +149,7 @@ def learn(
         kept[honest] = np.minimum(1.0, sizes[honest] * HONEST_ROWS_MAX / sizes[honest].sum())
     chosen = np.flatnonzero(where & (np.random.default_rng(seed).random(len(fraud)) < kept))
     weights = (history.row_weights * np.sqrt(sizes) / kept)[chosen]
-    monotone = [1 if name in NEVER_FALLS else 0 for name in features.FEATURE_NAMES]
+    monotone = [1 if name in MONOTONE_FEATURES else 0 for name in features.FEATURE_NAMES]
     rows, times_ns = history.features[chosen], history.times_ns[chosen]
     return fit(rows, fraud[chosen], weights, times_ns, features.FEATURE_NAMES, seed, budget, echo, monotone)
 

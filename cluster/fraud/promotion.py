@@ -8,11 +8,11 @@ from pathlib import Path
 from cluster.fraud import models
 from cluster.fraud.history import ClusterLog
 from cluster.operations import documents
+from fraud import DataError
 from fraud.commands import read_ledger
 from fraud.ledger.impact import compare_models
 from fraud.ledger.store import FRAUDS_MIN
 from fraud.model import Model, ModelError, load_model
-from fraud.paysim.errors import DataError
 from kibubu_client.errors import KibubuError
 from kibubu_shared.admin.calls import Caller
 from kibubu_shared.admin.layout import OPERATOR, Layout

@@ -14,9 +14,9 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
+from fraud import DataError
 from fraud.evaluate import average_precision
 from fraud.ledger.store import FRAUDS_MIN, HistoryFolder, ids_of
-from fraud.paysim.errors import DataError
 from fraud.simulate import DAY_NS, SimulatedHistory
 from fraud.train import CALIBRATED
 from kibubu_client.currencies import BY_NUMBER, CURRENCIES

@@ -17,8 +17,8 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from fraud import DataError
 from fraud.ledger.replay import PAID, FactsOf, LogEntry, Replay
-from fraud.paysim.errors import DataError
 from fraud.simulate.population import DAY_NS, Typology
 from fraud.simulate.replay import SimulatedHistory
 from fraud.stakes import rows_in_kes

@@ -115,7 +115,7 @@ def _fade(value: float, hours: float, half_h: float) -> float:
 
 
 @njit
-def _oddness(log_amount: float, mean: float, var: float, n: float) -> float:
+def _z_score(log_amount: float, mean: float, var: float, n: float) -> float:
     if n == 0.0:
         return 0.0
     return (log_amount - mean) / math.sqrt((var * n + 1.0) / (n + 1.0) + 0.05)
@@ -159,8 +159,8 @@ def extract(
     out[5] = _zeros(amount_minor)
     out[6] = (step // 24) % 7
     out[7] = o[N_OUT]
-    out[8] = _oddness(log_amount, o[LOG_MEAN], o[LOG_VAR], o[N_OUT])
-    out[9] = _oddness(log_amount, o[TYPE_MEAN + t], o[LOG_VAR], o[TYPE_COUNT + t])
+    out[8] = _z_score(log_amount, o[LOG_MEAN], o[LOG_VAR], o[N_OUT])
+    out[9] = _z_score(log_amount, o[TYPE_MEAN + t], o[LOG_VAR], o[TYPE_COUNT + t])
     out[10] = 1.0 if o[TYPE_COUNT + t] == 0 else 0.0
     out[11] = (o[TYPE_COUNT + t] + 0.2) / (o[N_OUT] + 1.0)
     out[12] = _since(o[TYPE_LAST + t], o[TYPE_COUNT + t], now)
@@ -178,7 +178,7 @@ def extract(
     out[24] = _ratio(amount, _fade(o[ODD_AMOUNT], now - o[ODD_AT], 24.0))
     out[25] = d[N_IN]
     out[26] = d[NEW_PAYERS] / (d[N_IN] + 1.0)
-    out[27] = _oddness(log_amount, d[IN_MEAN], d[IN_VAR], d[N_IN])
+    out[27] = _z_score(log_amount, d[IN_MEAN], d[IN_VAR], d[N_IN])
     out[28] = d[N_OUT]
     out[29] = _since(d[LAST_OUT], d[N_OUT], now)
     out[30] = _fade(d[ODD_SUM], now - d[ODD_AT], 24.0)
@@ -243,7 +243,7 @@ def update(
         d[HABIT_IN_MEAN] += (unusual - d[HABIT_IN_MEAN]) / (min(d[N_IN], HABIT_ROWS_MAX) + 1.0)
     odd = _fade(o[ODD_LAST], _since(o[LAST_IN], o[N_IN], now), 12.0)  # before this row changes it
     share = min(1.0, amount / (balance + 1.0)) if balance > 0 else 0.0
-    oddness = max(0.0, min(4.0, _oddness(log_amount, o[LOG_MEAN], o[LOG_VAR], o[N_OUT])))
+    oddness = max(0.0, min(4.0, _z_score(log_amount, o[LOG_MEAN], o[LOG_VAR], o[N_OUT])))
     oddness = (share + 0.25 * oddness) * (1.0 if is_new else 0.2)
     if kind == CASH_IN:
         oddness, share = 0.0, 0.0

@@ -21,7 +21,7 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-from fraud.paysim.errors import DataError
+from fraud import DataError
 from kibubu_shared.process.saved_text import unicode_encoding
 from kibubu_shared.tables import text_files, values, workbooks
 from kibubu_shared.tables.header import Column, Header, best_header

@@ -16,7 +16,7 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-from fraud.paysim.errors import DataError
+from fraud import DataError
 from fraud.paysim.frames import FAILED, NEW_BALANCE, Frame, frames
 
 TYPES = ("CASH_IN", "CASH_OUT", "DEBIT", "PAYMENT", "TRANSFER")

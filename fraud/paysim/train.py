@@ -18,10 +18,10 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
+from fraud import DataError, LeakError
 from fraud.evaluate import LEAK_AUPRC_MAX, leak_message, leaky_features, platt
 from fraud.fitting import Budget, Echo, Fitted, file_of, fit, log_odds
 from fraud.model import CARD_FILE, CARD_TEXT, METRICS_FILE, MODEL_FILE, sha256_of
-from fraud.paysim.errors import DataError, LeakError
 from fraud.paysim.frames import readable
 from fraud.paysim.history import FEATURE_NAMES, LABEL_DATES, Floats, History, Labels
 from fraud.paysim.reading import TYPES, Block, Summary, blocks, summarise
@@ -111,7 +111,7 @@ class Progress:
 
 
 @dataclass(frozen=True, slots=True)
-class Learned:
+class TrainingSet:
     """The training rows. They include only the transaction types in which fraud occurs."""
 
     rows: Floats
@@ -131,30 +131,30 @@ def train(path: Path, output: Path, seed: int, budget: Budget, echo: Echo, *, al
 
 def _train(path: Path, output: Path, seed: int, budget: Budget, echo: Echo, *, allow_leaky: bool) -> Card:
     summary = summarise(path, Progress(echo, "checked"))
-    border = _border(path, summary)
+    cutoff = _cutoff_step(path, summary)
     echo(
         f"{summary.rows:,} rows ({summary.failed_rows:,} failed ones dropped), steps {summary.first_step} to "
         f"{summary.last_step}; fraud in {', '.join(TYPES[number - 1] for number in summary.fraud_types)}"
     )
-    sample = _Sample.of(summary, border)
-    stream = _featured(path, summary, border, sample, Progress(echo, "read", summary.rows))
-    learned, first_later = _learn(path, stream, sample, border)
-    leaks = leaky_features(learned.rows, learned.labels, FEATURE_NAMES, learned.weights)
+    sample = _Sample.of(summary, cutoff)
+    stream = _with_features(path, summary, cutoff, sample, Progress(echo, "read", summary.rows))
+    training, first_later = _training_set(path, stream, sample, cutoff)
+    leaks = leaky_features(training.rows, training.labels, FEATURE_NAMES, training.weights)
     if leaks and not allow_leaky:
         raise LeakError(
             f"{path}: {leak_message(leaks)}. A model would learn how the "
             "data was generated instead of fraud; --allow-leaky trains anyway, and the card will say so"
         )
-    budget = budget.for_rows(len(learned.labels))
-    fitted = fit(learned.rows, learned.labels, learned.weights, learned.steps, FEATURE_NAMES, seed, budget, echo)
+    budget = budget.for_rows(len(training.labels))
+    fitted = fit(training.rows, training.labels, training.weights, training.steps, FEATURE_NAMES, seed, budget, echo)
     tally = ScoreHistogram()
     for block, rows in chain(first_later, stream):
         if len(block):
             raw = log_odds(fitted.classifier, rows)
             tally.add(raw, platt(raw, 1.0, 0.0), block.fraud)
     if not tally.frauds:
-        raise DataError(f"{path}: no fraud after step {border - 1}: nothing to evaluate on")
-    return _write(output, summary, learned, fitted, _report(tally, border), leaks, seed)
+        raise DataError(f"{path}: no fraud after step {cutoff - 1}: nothing to evaluate on")
+    return _write(output, summary, training, fitted, _report(tally, cutoff), leaks, seed)
 
 
 def last_line(report: Card) -> str:
@@ -165,7 +165,7 @@ def last_line(report: Card) -> str:
     )
 
 
-def _border(path: Path, summary: Summary) -> int:
+def _cutoff_step(path: Path, summary: Summary) -> int:
     """Return the first step of the evaluation period."""
     span = summary.last_step - summary.first_step + 1
     if span < STEPS_MIN:
@@ -187,7 +187,7 @@ class _Sample:
     fraud: float
 
     @classmethod
-    def of(cls, summary: Summary, border: int) -> _Sample:
+    def of(cls, summary: Summary, cutoff: int) -> _Sample:
         honest = sum(summary.rows_by_type[TYPES[number - 1]] for number in summary.fraud_types)
         frauds = sum(summary.frauds_by_type.values())
         return cls(min(1.0, HONEST_ROWS_MAX / (honest * TRAINED)), min(1.0, FRAUD_ROWS_MAX / (frauds * TRAINED)))
@@ -197,47 +197,47 @@ class _Sample:
         return np.asarray((block.draw & np.uint64(0xFFFFFFFF)) < most * 2.0**32)
 
 
-def _featured(
-    path: Path, summary: Summary, border: int, sample: _Sample, done: Callable[[int], None]
+def _with_features(
+    path: Path, summary: Summary, cutoff: int, sample: _Sample, done: Callable[[int], None]
 ) -> Iterator[tuple[Block, Floats]]:
     """Add every row to the history, and yield features for the types in which fraud occurs.
 
-    Before `border` only sampled rows are yielded, and from `border` on all of them.
+    Before `cutoff` only sampled rows are yielded, and from `cutoff` on all of them.
     """
     frauds, types = sum(summary.frauds_by_type.values()), summary.fraud_types
     history = History.for_rows(Labels.of(summary.first_step, summary.last_step, frauds), summary.rows)
     for whole in blocks(path):
         for begin in range(0, len(whole), PART_ROWS):
             block = whole.take(slice(begin, begin + PART_ROWS))
-            wanted = np.isin(block.type, types) & ((block.step >= border) | sample.takes(block))
+            wanted = np.isin(block.type, types) & ((block.step >= cutoff) | sample.takes(block))
             yield block.take(np.flatnonzero(wanted)), history.read(block, wanted)
             done(len(block))
 
 
-def _learn(
-    path: Path, stream: Iterator[tuple[Block, Floats]], sample: _Sample, border: int
-) -> tuple[Learned, list[tuple[Block, Floats]]]:
+def _training_set(
+    path: Path, stream: Iterator[tuple[Block, Floats]], sample: _Sample, cutoff: int
+) -> tuple[TrainingSet, list[tuple[Block, Floats]]]:
     """Collect the training rows from the stream.
 
-    Also returns the evaluation rows of the block that spans the border.
+    Also returns the evaluation rows of the block that spans the cutoff.
     """
     parts: list[tuple[Floats, Any, Any]] = []
     later = []
     for block, rows in stream:
-        middle = int(np.searchsorted(block.step, border))
+        middle = int(np.searchsorted(block.step, cutoff))
         parts.append((rows[:middle], block.fraud[:middle].astype(np.int8), block.step[:middle]))
         if middle < len(block):
             later.append((block.take(slice(middle, None)), rows[middle:]))
             break
     rows, labels, steps = (np.concatenate(column) for column in zip(*parts, strict=True))
     if not labels.any():
-        raise DataError(f"{path}: no fraud before step {border}: nothing to learn")
-    return Learned(rows, labels, steps, np.where(labels == 1, 1.0 / sample.fraud, 1.0 / sample.honest)), later
+        raise DataError(f"{path}: no fraud before step {cutoff}: nothing to learn")
+    return TrainingSet(rows, labels, steps, np.where(labels == 1, 1.0 / sample.fraud, 1.0 / sample.honest)), later
 
 
-def _report(tally: ScoreHistogram, border: int) -> Card:
+def _report(tally: ScoreHistogram, cutoff: int) -> Card:
     return {
-        "first_step": border,
+        "first_step": cutoff,
         "rows": tally.rows,
         "frauds": tally.frauds,
         "prevalence": tally.frauds / tally.rows,
@@ -250,7 +250,7 @@ def _report(tally: ScoreHistogram, border: int) -> Card:
 
 
 def _write(
-    output: Path, summary: Summary, learned: Learned, fitted: Fitted, report: Card, leaks: list[tuple[str, float]],
+    output: Path, summary: Summary, training: TrainingSet, fitted: Fitted, report: Card, leaks: list[tuple[str, float]],
     seed: int,
 ) -> Card:  # fmt: skip
     importance = fitted.classifier.get_feature_importance()
@@ -265,8 +265,8 @@ def _write(
             "failed_rows_dropped": summary.failed_rows,
             "steps": [summary.first_step, summary.last_step],
             "fraud_types": [TYPES[number - 1] for number in summary.fraud_types],
-            "training_rows": len(learned.labels),
-            "training_frauds": int(learned.labels.sum()),
+            "training_rows": len(training.labels),
+            "training_frauds": int(training.labels.sum()),
             "leaky_features": dict(leaks),
         },
         "training": {**fitted.card_fields(seed), "slice_auprc": fitted.slice_auprc},

@@ -117,7 +117,7 @@ class TrialMonth(SimulationRun):
 
 
 @dataclass(slots=True, eq=False)
-class Loot:
+class StolenFunds:
     """What is left of one payment of stolen money."""
 
     account: int  # 0 while the payment waits to go to a partner
@@ -137,7 +137,7 @@ class VictimCase:
     def __init__(self, month: TrialMonth, crime: Crime, seed: int) -> None:
         """Draw all of the victim's chances now, so that they are the same under any defences."""
         self._month, self._crime = month, crime
-        self.loot: list[Loot] = []
+        self.loot: list[StolenFunds] = []
         self.ends_minor = Counter[str]()  # by exit, RETURNED or KEPT
         self.recipients: dict[Recipient, int] = {}  # with the time of the last payment
         self.taken_minor, self.is_over, self._is_aware = 0, False, False
@@ -147,21 +147,21 @@ class VictimCase:
         self._notice_ns, self._menu_ns, self._care_ns, self._analyst_ns = (delay_ns(rng, one) for one in hours)
         self._began_ns = 0
 
-    def end(self, loot: Loot, how: str, amount_minor: int) -> None:
+    def end(self, loot: StolenFunds, how: str, amount_minor: int) -> None:
         loot.left_minor -= amount_minor
         self.ends_minor[how] += amount_minor
 
-    def lock(self, loot: Loot) -> None:
+    def lock(self, loot: StolenFunds) -> None:
         if loot.account and not loot.locks:
             self.end(loot, KEPT, loot.left_minor - self._month.reserve(loot.account, loot.left_minor))
         loot.locks += 1
 
-    def unlock(self, loot: Loot) -> None:
+    def unlock(self, loot: StolenFunds) -> None:
         loot.locks -= 1
         if loot.account and not loot.locks:
             self._month.release(loot.account, loot.left_minor)
 
-    def give_back(self, loot: Loot) -> None:
+    def give_back(self, loot: StolenFunds) -> None:
         self.lock(loot)
         if loot.account:
             self._month.release(loot.account, loot.left_minor)
@@ -176,7 +176,7 @@ class VictimCase:
             wait_ns = 0 if at_once else awake_ns(month.now_ns, self._notice_ns)
             month.start(self._react(month.defences, victim), month.now_ns + wait_ns)
 
-    def review(self, loot: Loot, wait_ns: int) -> Script:
+    def review(self, loot: StolenFunds, wait_ns: int) -> Script:
         """Have an analyst examine the victim's waiting payment, as promptly and as accurately as a report."""
         month = self._month
         month.cases += 1
@@ -226,7 +226,7 @@ class VictimCase:
             elif recipients and loot.step <= reach.steps and (reach.includes_savings or not loot.is_saved):
                 month.start(self.hold(loot, reach.hold_ns), month.now_ns)
 
-    def hold(self, loot: Loot, hold_ns: int) -> Script:
+    def hold(self, loot: StolenFunds, hold_ns: int) -> Script:
         self.lock(loot)
         yield hold_ns
         self.unlock(loot)

@@ -8,7 +8,7 @@ from typing import NamedTuple
 import numpy as np
 
 from fraud.recovery.behaviour import AGENTS, CRIMES, TAKEOVER, Tactic
-from fraud.recovery.month import Loot, TrialMonth, VictimCase
+from fraud.recovery.month import StolenFunds, TrialMonth, VictimCase
 from fraud.simulate import incident as base
 from fraud.simulate import ledger
 from fraud.simulate import population as p
@@ -176,7 +176,9 @@ class Thief(Incident):
             yield self.minutes(4)
         yield self.days(WARM_UP_DAYS)
 
-    def _drain(self, actor: Actor, payer: int, ways: list[Way], left_minor: int, loot: Loot | None = None) -> Script:
+    def _drain(
+        self, actor: Actor, payer: int, ways: list[Way], left_minor: int, loot: StolenFunds | None = None
+    ) -> Script:
         month, piece_minor, least_minor = self.scene, left_minor, max(base.WORTH_IT_MINOR, left_minor // 50)
         splits = (SCAM_SPLITS_MAX if actor is Actor.DECEIVED else SPLITS_MAX) * self._tactic.splits
         for attempt in range(ATTEMPTS_MAX):
@@ -242,7 +244,7 @@ class Thief(Incident):
             low, high = (middle, high) if accepts(self.scene.foresee(payer, way, middle)) else (low, middle)
         return low
 
-    def pay(self, actor: Actor, payer: int, way: Way, amount_minor: int, source: Loot | None = None) -> Result:
+    def pay(self, actor: Actor, payer: int, way: Way, amount_minor: int, source: StolenFunds | None = None) -> Result:
         """Attempt one payment of the victim's money, or of a mule's `source`, and follow the money."""
         month, trail, amount_minor = self.scene, self.trail, amount_minor // 100 * 100
         if trail.is_over and not source:
@@ -264,7 +266,7 @@ class Thief(Incident):
             if not is_small or self.rng.random() < month.behaviour.small_noticed_share:
                 trail.alert(payer)
         stays = way.kind == p.TILL or way.payee <= month.population.customers
-        loot = Loot(way.payee * stays, amount_minor, (source.step if source else 0) + stays)
+        loot = StolenFunds(way.payee * stays, amount_minor, (source.step if source else 0) + stays)
         trail.loot.append(loot)
         if not source and month.defences and month.defences.is_reviewed(way.kind, obstacles):
             month.start(trail.review(loot, obstacles.waits_ns), month.now_ns)
@@ -275,12 +277,12 @@ class Thief(Incident):
             month.start(self._leave(loot, how), month.now_ns + obstacles.waits_ns * (way.kind in p.RAILS))
         return result
 
-    def _leave(self, loot: Loot, how: str) -> Script:
+    def _leave(self, loot: StolenFunds, how: str) -> Script:
         while loot.locks and loot.left_minor:
             yield 6 * p.HOUR_NS
         self.trail.end(loot, how, loot.left_minor)
 
-    def _launder(self, loot: Loot, wait_ns: int) -> Script:
+    def _launder(self, loot: StolenFunds, wait_ns: int) -> Script:
         """Have a mule move money on. A mule who has spent an overdraft beforehand lets the money repay it."""
         month, rng, mule, trail = self.scene, self.rng, loot.account, self.trail
         if wait_ns:

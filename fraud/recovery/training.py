@@ -67,7 +67,7 @@ _FRAUD_WEIGHT = 0.3
 _WEIGHTS = {Typology.MULE: 0.25} | {Typology[name.upper()]: 3.0 for name, one in CRIMES.items() if one.group == SCAM}
 
 
-class Onlooker(Controls):
+class PassiveControls(Controls):
     """Stops nothing, but takes reports, and lets thieves plan for a cooling-off."""
 
     def __init__(self, stage: Stage) -> None:
@@ -107,13 +107,13 @@ def one_population(customers: int, seed: int) -> tuple[SimulatedHistory, Simulat
     """Return a month of honest payments, the frauds of the plain scripts, and those of adaptive thieves."""
     stage = Stage.established(customers, seed)
     plain, *others = (stage.plan() for _ in range(1 + THIEVES_MONTHS))
-    honest = HonestMonth(stage, seed, _BEHAVIOUR, Onlooker(stage)).history(with_known=False)
+    honest = HonestMonth(stage, seed, _BEHAVIOUR, PassiveControls(stage)).history(with_known=False)
     to_own_bank = stage.events[(stage.events[:, p.KIND] == p.BANK) & (stage.events[:, p.DESTINATION] == p.OWN)]
     scripted = stage.replay(plain).history(with_known=False)
     return (
         replace(honest, weights=np.where(np.isin(honest.times_ns, to_own_bank[:, p.TIME]), OWN_BANK_WEIGHT, 1)),
         weighted(scripted.only(scripted.typology > 0)),
-        [RecordedMonth(stage, seed, _BEHAVIOUR, Onlooker(stage)).record(plans) for plans in others],
+        [RecordedMonth(stage, seed, _BEHAVIOUR, PassiveControls(stage)).record(plans) for plans in others],
     )
 
 

@@ -12,7 +12,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from fraud.paysim.errors import DataError
+from fraud import DataError
 from fraud.paysim.frames import PARQUET, begins_with
 from fraud.simulate.replay import OnProgress, SimulatedHistory, simulate_in_parts
 from node.ledger import features as f

@@ -36,7 +36,7 @@ FRAUD_KINDS = {
     Typology.DAY_BY_DAY: FraudKind(scripts.day_by_day, 0.11, rails=THEFT_RAILS),
     Typology.AFTER_RESET: FraudKind(scripts.after_reset, 0.09, rails=THEFT_RAILS),
     Typology.USUAL_AGENT: FraudKind(scripts.usual_agent, 0.11),
-    Typology.CUT_UP: FraudKind(scripts.cut_up, 0.04, rails=THEFT_RAILS),
+    Typology.CUT_UP: FraudKind(scripts.split_payments, 0.04, rails=THEFT_RAILS),
     Typology.AIRTIME_DRAIN: FraudKind(scripts.airtime_drain, 0.04, rails={AIRTIME: 1.0}),
     Typology.CUSTOMER_CARE: FraudKind(scripts.customer_care, 0.06, 2, rails=SCAM_RAILS),
     Typology.SOCIAL: FraudKind(scripts.social, 0.09, 5, rails=SCAM_RAILS),

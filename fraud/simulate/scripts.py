@@ -96,7 +96,7 @@ def usual_agent(theft: Incident) -> Script:
     yield from _the_rest(theft, int(theft.rng.choice(theft.scene.population.home[theft.victim])))
 
 
-def cut_up(theft: Incident) -> Script:
+def split_payments(theft: Incident) -> Script:
     rng = theft.rng
     theft.cash_after_minutes, pace_minutes = rng.choice(_PATIENCE_MINUTES), rng.choice([3, 30, 180])
     for _ in range(int(rng.integers(5, 13))):

@@ -11,9 +11,9 @@ import pytest
 from click.testing import CliRunner
 
 from cluster.cli import main
+from fraud import DataError, LeakError
 from fraud.fitting import QUICK
 from fraud.model import load_model, sha256_of
-from fraud.paysim.errors import DataError, LeakError
 from fraud.simulate import SimulatedHistory
 from fraud.train import Split, train
 from node.ledger import features

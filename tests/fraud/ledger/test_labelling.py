@@ -8,10 +8,10 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from fraud import DataError
 from fraud.ledger import store
 from fraud.ledger.impact import compare_models, impact_of
 from fraud.ledger.store import split_with_enough_frauds
-from fraud.paysim.errors import DataError
 from fraud.simulate import SimulatedHistory
 from node.ledger.statuses import FraudDecision
 from node.service.fraud.thresholds import Thresholds

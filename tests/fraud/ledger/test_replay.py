@@ -12,10 +12,10 @@ import pytest
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 
+from fraud import DataError
 from fraud.ledger import store as files
 from fraud.ledger.replay import CODES, ROWS_MIN, SCORED_AS, AccountFacts, LogEntry, Replay
 from fraud.ledger.store import HistoryFolder
-from fraud.paysim.errors import DataError
 from node.ledger import features as f
 from node.ledger.entry import encode_entry
 from node.ledger.records import TRANSFER

@@ -20,7 +20,7 @@ from fraud.fitting import Budget, fit, log_odds
 from fraud.paysim import reading
 from fraud.paysim.history import FEATURE_NAMES, History, Labels
 from fraud.paysim.reading import Block, blocks, summarise
-from fraud.paysim.train import _border
+from fraud.paysim.train import _cutoff_step
 from tests.fraud.paysim.worlds import CRIMES, make
 
 
@@ -29,8 +29,8 @@ def measured(
 ) -> dict[str, float]:
     """AUPRC on the later 30 % of the time, by name; `guess` is the share of fraud."""
     frame, secrets = make(kind, customers, days, seed, prevalence=prevalence)
-    rows, block, told, border = _featured(frame, secrets)
-    labels, earlier = block.fraud.astype(np.int8), block.step < border
+    rows, block, told, cutoff = _with_features(frame, secrets)
+    labels, earlier = block.fraud.astype(np.int8), block.step < cutoff
     later, learned = ~earlier, rows[earlier]
     weights = np.ones(int(earlier.sum()))
     fitted = fit(learned, labels[earlier], weights, block.step[earlier], FEATURE_NAMES, seed, budget, lambda _: None)
@@ -44,7 +44,7 @@ def measured(
     return found | {"guess": float(labels[later].mean())}
 
 
-def _featured(frame: pl.DataFrame, secrets: pl.DataFrame) -> tuple[Any, Block, Any, int]:
+def _with_features(frame: pl.DataFrame, secrets: pl.DataFrame) -> tuple[Any, Block, Any, int]:
     """Rows of the types in which fraud occurs, and the secrets of the same rows in the same order."""
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder) / "made.csv"
@@ -56,10 +56,10 @@ def _featured(frame: pl.DataFrame, secrets: pl.DataFrame) -> tuple[Any, Block, A
         for block in blocks(path):
             wanted = np.isin(block.type, summary.fraud_types)
             parts.append((history.read(block, wanted), block.take(np.flatnonzero(wanted))))
-        border = _border(path, summary)
+        cutoff = _cutoff_step(path, summary)
     order = np.lexsort((whole.draw, reading.PLACE_IN_STEP[whole.type], whole.step))
     told = secrets.to_numpy().astype(np.float32)[order[np.isin(whole.type[order], summary.fraud_types)]]
-    return np.concatenate([rows for rows, _ in parts]), reading._joined([block for _, block in parts]), told, border
+    return np.concatenate([rows for rows, _ in parts]), reading._joined([block for _, block in parts]), told, cutoff
 
 
 if __name__ == "__main__":

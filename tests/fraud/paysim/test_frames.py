@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from fraud.paysim.errors import DataError
+from fraud import DataError
 from fraud.paysim.frames import readable
 from fraud.paysim.reading import blocks
 from tests.kibubu_shared.tables.savings import SAVINGS, saved

@@ -10,9 +10,9 @@ import numpy as np
 import polars as pl
 import pytest
 
+from fraud import DataError
 from fraud.fitting import QUICK
 from fraud.paysim import train as training
-from fraud.paysim.errors import DataError
 from fraud.paysim.frames import readable
 from fraud.paysim.history import History, Labels
 from fraud.paysim.reading import STEP_MAX, Block, blocks, summarise

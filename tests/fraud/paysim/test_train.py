@@ -14,10 +14,10 @@ import pytest
 from click.testing import CliRunner
 
 from cluster.cli import main
+from fraud import DataError, LeakError
 from fraud.fitting import QUICK
 from fraud.model import sha256_of
 from fraud.paysim import reading
-from fraud.paysim.errors import DataError, LeakError
 from fraud.paysim.history import FEATURE_NAMES, History, Labels
 from fraud.paysim.reading import Block, blocks, summarise
 from fraud.paysim.train import last_line, train

@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
-from fraud.paysim.errors import DataError
+from fraud import DataError
 from fraud.simulate import SimulatedHistory
 from fraud.simulate.files import read_history, write_simulated
 from node.ledger.features import FEATURE_NAMES, schema_of
