@@ -25,7 +25,10 @@ REPORT_TIMEOUT_S = 60.0  # A node ends a page after half a second, but a node of
 _PAUSE_S, _REPORT_PAUSE_S = 0.05, 0.5
 _FAR = {"grpc.min_reconnect_backoff_ms": 2_000}  # This also limits the handshake, which takes three round trips.
 _ASK_ANOTHER = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.UNIMPLEMENTED)
-_READINGS = ("Export", "Get", "List", "Lookup", "Quote", "Verify")  # Name prefixes of read-only requests.
+# Name prefixes of read-only requests. The other `Check` requests write, because they count wrong attempts.
+_READINGS = (
+    "CheckCredential", "Export", "Find", "Get", "Identify", "List", "Lookup", "Preview", "Quote", "Score", "Verify",
+)  # fmt: skip
 
 Response = TypeVar("Response")
 Method = Callable[[grpc.Channel], Callable[..., Response]]
@@ -173,7 +176,7 @@ def all_items(caller: Caller, request: Any, field: str) -> Iterator[Any]:
 
 
 def _only_reads(request: Any) -> bool:
-    return type(request).__name__.startswith(_READINGS)
+    return type(request).__name__.startswith(_READINGS) or getattr(request, "validate_only", False)
 
 
 def _as_call_error(error: Any, address: str, request: Any) -> KibubuError:

@@ -10,7 +10,15 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from kibubu.bulk.v1 import bulk_pb2
+from kibubu.business.v1 import keys_pb2
+from kibubu.config.v1 import config_pb2
+from kibubu.customers.v1 import customers_pb2, personal_data_pb2
+from kibubu.fraud.v1 import fraud_pb2
 from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+from kibubu.overdraft.v1 import overdraft_pb2
+from kibubu.payments.v1 import payments_pb2
+from kibubu.rails.v1 import rails_pb2
 
 from kibubu_client import pack_transfer
 from kibubu_client.errors import InvalidRequestError, KibubuError, NotAppliedError, UnknownOutcomeError
@@ -152,6 +160,36 @@ async def test_no_reading_has_an_unknown_outcome(nodes: list[ScriptedNode], tls:
     for way in ("leader", "one"):
         with pytest.raises(NotAppliedError):
             await asyncio.to_thread(call, way)
+
+
+@pytest.mark.parametrize(
+    ("message", "ending"),
+    [
+        (config_pb2.PreviewDocumentRequest(), NotAppliedError),
+        (rails_pb2.FindCustomerRequest(), NotAppliedError),
+        (payments_pb2.IdentifyNumbersRequest(), NotAppliedError),
+        (keys_pb2.CheckCredentialRequest(), NotAppliedError),
+        (fraud_pb2.ScoreRequest(), NotAppliedError),
+        (bulk_pb2.SubmitBatchPageRequest(validate_only=True), NotAppliedError),
+        (overdraft_pb2.SetOverdraftLimitsRequest(validate_only=True), NotAppliedError),
+        (personal_data_pb2.ProposeErasureRequest(validate_only=True), NotAppliedError),
+        (personal_data_pb2.ProposeErasureRequest(), UnknownOutcomeError),
+        (customers_pb2.CheckPinRequest(), UnknownOutcomeError),
+        (payments_pb2.CheckIdentityRequest(), UnknownOutcomeError),
+    ],
+)
+@pytest.mark.usefixtures("only_pauses_take_time")
+async def test_timeout_has_an_unknown_outcome_only_if_the_request_can_write(
+    nodes: list[ScriptedNode], tls: TlsPaths, message: object, ending: type[KibubuError]
+) -> None:
+    def timing_out(channel):
+        return channel.unary_unary("/kibubu.ledger.v1.LedgerService/GetBalanceAt", lambda _: b"")
+
+    nodes[0].script = deque([LATE])
+    with Caller([nodes[0].address], tls, deadline_s=0.3) as caller:
+        for call in (caller.leader, partial(caller.one, nodes[0].address)):
+            with pytest.raises(ending):
+                await asyncio.to_thread(call, timing_out, message)
 
 
 async def test_a_report_is_made_by_a_node_that_knows_it(nodes: list[ScriptedNode], tls: TlsPaths) -> None:
