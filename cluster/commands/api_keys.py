@@ -233,10 +233,10 @@ def daily_limit(text: str, currency: str) -> tuple[str, int]:
 
 
 def _limit_minor(text: str, currency: str, option: str) -> int | None:
-    if text in ("none", "0"):
-        return None if text == "none" else 0
+    if text == "none":
+        return None
     try:
-        return parse_amount_minor(text, CURRENCIES[currency])
+        return parse_amount_minor(text, CURRENCIES[currency], may_be_zero=True)
     except AmountError as error:
         raise click.BadParameter(str(error), param_hint=option) from error
 

@@ -18,13 +18,13 @@ class AmountError(ValueError):
     """The text is not a valid amount of money. The message describes the expected form."""
 
 
-def parse_amount_minor(text: str, currency: Currency) -> int:
+def parse_amount_minor(text: str, currency: Currency, *, may_be_zero: bool = False) -> int:
     amount_minor = read_minor(text, currency)
     if amount_minor is None:
         decimals = f"with at most {currency.exponent} decimals, such as 500 or 49.50"
         form = decimals if currency.exponent else "without decimals, such as 500"
         raise AmountError(f"{text!r} is not an amount: write {currency.letters} {form}")
-    if amount_minor == 0:
+    if amount_minor == 0 and not may_be_zero:
         raise AmountError("the amount must be more than zero")
     if amount_minor > AMOUNT_MINOR_MAX:
         raise AmountError(f"the amount {text} is more than the ledger can hold")

@@ -8,10 +8,12 @@ from collections.abc import AsyncIterator
 from functools import partial
 from pathlib import Path
 
+import click
 import pytest
 from kibubu.business.v1.operations_pb2 import Submission
 
 from api_edge import limits
+from cluster.commands.api_keys import daily_limit
 from kibubu_shared.admin.access.certificates import TlsPaths
 from kibubu_shared.admin.layout import Layout
 from node.ledger.columns import AccountKind
@@ -140,3 +142,14 @@ async def test_a_batch_that_awaits_approval_is_listed_with_its_payer_and_start(a
         Submission(credential=api.credential, idempotency_key="1", order=order)
     )
     assert f"(till:{api.shop.number}) in a batch of 1 rows, paid from 20" in await run("approval list")
+
+
+@pytest.mark.parametrize("text", ["0", "0.0", "0.00", "0.00/KES"])
+def test_limit_of_zero_may_have_decimals(text: str) -> None:
+    assert daily_limit(text, "KES") == ("KES", 0)
+
+
+@pytest.mark.parametrize("text", ["", ".", "-1", "0.0001"])
+def test_malformed_limit_is_not_read_as_zero(text: str) -> None:
+    with pytest.raises(click.BadParameter):
+        daily_limit(text, "KES")
