@@ -393,7 +393,7 @@ async def _reversal(trade: Trader, group: TradingGroup) -> None:
 
 async def _voucher(trade: Trader, group: TradingGroup) -> None:
     """Send a voucher and redeem it at two agents at once, sometimes after a wrong secret."""
-    stranger = f"25475{random.getrandbits(22):07d}"
+    stranger = f"25475{trade.one_of(range(1 << 22)):07d}"
     sent = await trade.pay_some(pb.PAYMENT_KIND_SEND_TO_UNREGISTERED, payer_msisdn=group.customers[0], payee=stranger)
     if sent is None or not sent.voucher_secret or trade.chance(0.2):
         return
