@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+from kibubu.ledger.v1 import ledger_pb2
 from kibubu.payments.v1 import payments_pb2
 
 from cluster.bench import ussd
@@ -25,7 +25,7 @@ from cluster.harness.customers import create_alike, customer, payment_request
 from cluster.setup import demo
 from kibubu_client import Client, KibubuError
 from kibubu_client.proxies import open_cluster_url
-from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.calls import Caller, all_items
 from kibubu_shared.admin.ids import new_id
 from kibubu_shared.admin.layout import Layout
 from kibubu_shared.admin.vocabulary import CODE_PRINCIPAL, STATUS_OK
@@ -164,18 +164,12 @@ def moved_money(caller: Caller, numbers: dict[str, int]) -> Counter[Moved]:
     names = {number: msisdn for msisdn, number in numbers.items()}
     moved: Counter[Moved] = Counter()
     for msisdn, number in numbers.items():
-        token = ""
-        while True:
-            request = ledger_pb2.GetStatementRequest(account_number=number, page_size=_PAGE, page_token=token)
-            page = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).GetStatement, request)
-            for stored in page.transfers:
-                one = stored.transfer
-                is_principal = one.code == CODE_PRINCIPAL and not one.flags & _PENDING
-                if is_principal and one.debit_account == number and stored.result.status == STATUS_OK:
-                    moved[msisdn, names.get(one.credit_account, "?"), one.amount_minor] += 1
-            token = page.next_page_token
-            if not token:
-                break
+        request = ledger_pb2.GetStatementRequest(account_number=number, page_size=_PAGE)
+        for stored in all_items(caller, request, "transfers"):
+            one = stored.transfer
+            is_principal = one.code == CODE_PRINCIPAL and not one.flags & _PENDING
+            if is_principal and one.debit_account == number and stored.result.status == STATUS_OK:
+                moved[msisdn, names.get(one.credit_account, "?"), one.amount_minor] += 1
     return moved
 
 

@@ -25,6 +25,7 @@ from kibubu_client.currencies import Currency
 from kibubu_client.errors import InvalidRequestError
 from kibubu_shared.admin import money
 from kibubu_shared.admin.access.console_users import FINANCE
+from kibubu_shared.admin.calls import all_items
 from kibubu_shared.admin.money import plain
 from kibubu_shared.admin.tables.documents import read_document
 from kibubu_shared.admin.vocabulary import COMMAND_WAITS
@@ -68,12 +69,7 @@ def _document(ctx: RequestContext, kind: str, key: str) -> dict[str, Any]:
 
 
 def listed_documents(ctx: RequestContext, kind: str, page_size: int = 0) -> Iterator[config_pb2.Document]:
-    request = config_pb2.ListDocumentsRequest(kind=kind, page_size=page_size)
-    while True:
-        yield from (page := ctx.ask(request)).documents
-        if not page.next_page_token:
-            return
-        request.page_token = page.next_page_token
+    return all_items(ctx.caller, config_pb2.ListDocumentsRequest(kind=kind, page_size=page_size), "documents")
 
 
 def allowances_minor(ctx: RequestContext, currency: Currency) -> dict[str, int]:

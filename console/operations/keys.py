@@ -22,6 +22,7 @@ from console.web.context import RequestContext
 from console.web.routes import Pages
 from kibubu_client.currencies import CURRENCIES
 from kibubu_shared.admin.access.console_users import BUSINESS, OPERATIONS, secret_of
+from kibubu_shared.admin.calls import all_items
 from kibubu_shared.admin.vocabulary import CONSOLE_KEY_PREFIX
 
 pages = Pages()
@@ -30,13 +31,12 @@ _OVERLAP_S = 86_400
 
 def active_keys(ctx: RequestContext, business: str = "") -> list[Key]:
     """Return the keys that the user may manage. Staff can restrict them to one business."""
-    request, found = keys_pb2.ListKeysRequest(business="" if ctx.role == BUSINESS else business), []
-    while True:
-        page = _ask(ctx, request)
-        found += [key for key in page.keys if not key.withdrawn]
-        if not page.next_page_token:
-            return sorted(found, key=lambda key: (key.business, key.holder))
-        request.page_token = page.next_page_token
+    if ctx.role == BUSINESS:
+        request = keys_pb2.ListKeysRequest(credential=ctx.credential)
+    else:
+        request = keys_pb2.ListKeysRequest(business=business)
+    found = (key for key in all_items(ctx.caller, request, "keys") if not key.withdrawn)
+    return sorted(found, key=lambda key: (key.business, key.holder))
 
 
 def _here(ctx: RequestContext) -> str:
@@ -113,5 +113,5 @@ def revoke(ctx: RequestContext, key: Key) -> None:
     _ask(ctx, keys_pb2.PutKeyRequest(key=key))
 
 
-def _ask(ctx: RequestContext, request: keys_pb2.PutKeyRequest | keys_pb2.ListKeysRequest) -> Any:
+def _ask(ctx: RequestContext, request: keys_pb2.PutKeyRequest) -> Any:
     return ask_with_key(ctx, request) if ctx.role == BUSINESS else ctx.ask(request)

@@ -26,7 +26,7 @@ from console.languages import N_
 from console.records import Records
 from kibubu_client.country_clock import day_of_date
 from kibubu_client.currencies import Currency
-from kibubu_shared.admin.calls import Caller, ask_leader
+from kibubu_shared.admin.calls import Caller, all_items
 from kibubu_shared.admin.reports.books import TrialRow
 from kibubu_shared.admin.vocabulary import AccountKind
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
@@ -107,13 +107,9 @@ def stopped_payments(db: sa.Connection, month: Month) -> list[Counted]:
 
 def fraud_labels(caller: Caller, month: Month) -> Iterator[review_pb2.Label]:
     """Yield the labels of fraud that were given in the month, in any currency."""
-    (from_ns, to_ns), token = month.span_ns, ""
-    while True:
-        request = review_pb2.ListLabelsRequest(page_size=_LABELS_AT_ONCE, page_token=token, until_ns=to_ns - 1)
-        page = ask_leader(caller, request)
-        yield from (one for one in page.labels if one.is_fraud and one.label_time_ns >= from_ns)
-        if not (token := page.next_page_token):
-            return
+    from_ns, to_ns = month.span_ns
+    request = review_pb2.ListLabelsRequest(page_size=_LABELS_AT_ONCE, until_ns=to_ns - 1)
+    return (one for one in all_items(caller, request, "labels") if one.is_fraud and one.label_time_ns >= from_ns)
 
 
 def reported_fraud(db: sa.Connection, month: Month, labels: list[review_pb2.Label]) -> tuple[list[Counted], int]:
