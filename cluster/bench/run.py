@@ -17,7 +17,7 @@ from functools import partial
 from typing import Any
 
 import uvloop
-from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+from kibubu.ledger.v1 import ledger_pb2
 
 from cluster.bench import meters, unary
 from cluster.bench.accounts import BenchAccounts
@@ -54,7 +54,7 @@ from cluster.clients import operator_client
 from cluster.operations import inspection
 from kibubu_client import Client
 from kibubu_client.errors import KibubuError
-from kibubu_shared.admin.calls import Caller, operator_caller
+from kibubu_shared.admin.calls import Caller, ask_leader, operator_caller
 from kibubu_shared.admin.ids import new_id
 from kibubu_shared.admin.layout import Layout
 from kibubu_shared.admin.nodes import processes
@@ -117,7 +117,7 @@ def _transfer_until_taken(caller: Caller, accounts: list[int], end_s: float) -> 
     request = ledger_pb2.CreateTransfersRequest(transfers=[transfer])
     while True:
         try:
-            answer = caller.leader(lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateTransfers, request)
+            answer = ask_leader(caller, request)
         except KibubuError as error:
             if time.monotonic() > end_s:
                 raise RuntimeError(f"no transfer is accepted: {error}") from error

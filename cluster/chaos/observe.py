@@ -17,7 +17,7 @@ import numpy as np
 from blake3 import blake3
 from kibubu.admin.v1 import admin_pb2, admin_pb2_grpc
 from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
-from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+from kibubu.ledger.v1 import ledger_pb2
 from kibubu.raft.v1 import raft_pb2
 
 from cluster.chaos.checker.model import FRAUD_HOLDS, HELD_FOR_REVIEW, PENDING
@@ -28,7 +28,7 @@ from cluster.harness.customers import chunks
 from cluster.harness.probes import wait_for
 from kibubu_client.errors import KibubuError
 from kibubu_client.records import DUPLICATE, HELD, TRANSFER
-from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.calls import Caller, ask_leader, method_for
 from kibubu_shared.admin.layout import Layout
 from kibubu_shared.admin.nodes.health import node_statuses
 from kibubu_shared.admin.vocabulary import STATUS_NOT_FOUND
@@ -55,7 +55,6 @@ OUTCOME = np.dtype(
         ("original", "<u8"),
     ]
 )
-Stub = ledger_pb2_grpc.LedgerServiceStub
 
 COMPARE_EVERY_S = 1.0
 _COMPARE_TIMEOUT_S = 1.0  # A node under a fault may not answer.
@@ -175,7 +174,7 @@ def resolve(caller: Caller, ids: Sequence[int]) -> int:
     applied = 0
     for page in chunks(ids, _PAGE):
         request = ledger_pb2.LookupTransfersRequest(ids=[number.to_bytes(16, "big") for number in page])
-        found = caller.leader(lambda c: Stub(c).LookupTransfers, request)
+        found = ask_leader(caller, request)
         applied += sum(one.result.status != STATUS_NOT_FOUND for one in found.transfers)
     return applied
 
@@ -240,8 +239,7 @@ def read_reserved(caller: Caller, accounts: Iterable[int]) -> dict[int, int]:
 
 def read_accounts(caller: Caller, accounts: Iterable[int]) -> Iterator[ledger_pb2.Account]:
     for page in chunks(sorted(accounts), _PAGE):
-        request = ledger_pb2.LookupAccountsRequest(account_numbers=page)
-        yield from caller.leader(lambda c: Stub(c).LookupAccounts, request).accounts
+        yield from ask_leader(caller, ledger_pb2.LookupAccountsRequest(account_numbers=page)).accounts
 
 
 class StateComparison(Activity):
@@ -271,13 +269,9 @@ class StateComparison(Activity):
                 self._ask(node_id, passed - 1)
 
     def _ask(self, node_id: str, position: int) -> None:
+        address, request = self._layout.api_address(node_id), admin_pb2.GetStateHashRequest(position=position)
         try:
-            answer = self._caller.one(
-                self._layout.api_address(node_id),
-                lambda c: admin_pb2_grpc.AdminServiceStub(c).GetStateHash,
-                admin_pb2.GetStateHashRequest(position=position),
-                timeout_s=_COMPARE_TIMEOUT_S,
-            )
+            answer = self._caller.one(address, method_for(request), request, timeout_s=_COMPARE_TIMEOUT_S)
         except KibubuError:
             return
         if answer.state_hash_position:

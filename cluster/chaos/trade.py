@@ -19,10 +19,9 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, TypeVar
 
-from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
-from kibubu.config.v1 import config_pb2, config_pb2_grpc
+from kibubu.bulk.v1 import bulk_pb2
+from kibubu.config.v1 import config_pb2
 from kibubu.payments.v1 import payments_pb2 as pb
-from kibubu.payments.v1 import payments_pb2_grpc
 
 from cluster.chaos.checker.payments import CHALLENGED, PAY_REQUEST, Attempt, Row, StopAttempt
 from cluster.chaos.checker.records import Outcome
@@ -36,7 +35,7 @@ from kibubu_client import Client, InvalidRequestError, NotAppliedError
 from kibubu_client.errors import KibubuError
 from kibubu_shared.admin import batches
 from kibubu_shared.admin.access.certificates import ensure_certificates
-from kibubu_shared.admin.calls import Caller, operator_caller
+from kibubu_shared.admin.calls import Caller, ask_leader, operator_caller
 from kibubu_shared.admin.ids import fixed_id, new_id
 from kibubu_shared.admin.layout import Layout
 from kibubu_shared.admin.vocabulary import COMMAND_EXISTS, COMMAND_OK, AccountKind
@@ -309,7 +308,7 @@ def _put(caller: Caller, kind: str, body: str) -> None:
     request = config_pb2.PutDocumentRequest(
         request_id=fixed_id(f"chaos {kind}"), kind=kind, body=body.encode(), author="chaos"
     )
-    answer = caller.leader(lambda c: config_pb2_grpc.ConfigServiceStub(c).PutDocument, request)
+    answer = ask_leader(caller, request)
     if answer.status not in (COMMAND_OK, COMMAND_EXISTS):
         raise KibubuError(f"{kind}: {answer.status_name}")
 
@@ -320,8 +319,7 @@ def until_ended(caller: Caller, senders: Sequence[str]) -> None:
 
 
 def _has_stoppable(caller: Caller, msisdn: str) -> bool:
-    request = pb.ListStoppableRequest(msisdn=msisdn, currency=UGX)
-    return bool(caller.leader(lambda c: payments_pb2_grpc.PaymentsServiceStub(c).ListStoppable, request).payments)
+    return bool(ask_leader(caller, pb.ListStoppableRequest(msisdn=msisdn, currency=UGX)).payments)
 
 
 async def _send_and_stop(trader: Trader, group: TradingGroup) -> None:
@@ -498,14 +496,14 @@ class BulkTraffic:
 
 
 def _go_through(maker: Caller, checker: Caller, batch: bulk_pb2.SubmitBatchRequest) -> None:
-    answer = maker.leader(lambda c: bulk_pb2_grpc.BulkServiceStub(c).SubmitBatch, batch)
+    answer = ask_leader(maker, batch)
     if answer.problems:
         raise KibubuError(str(answer.problems[0]))
     batches.check(answer.status)
     stored = batches.batch_of(checker, batch.batch_id)
     if stored.state == bulk_pb2.BATCH_STATE_SUBMITTED:
         decision = bulk_pb2.DecideBatchRequest(batch_id=batch.batch_id, approve=True, digest=stored.digest)
-        decided = checker.leader(lambda c: bulk_pb2_grpc.BulkServiceStub(c).DecideBatch, decision)
+        decided = ask_leader(checker, decision)
         if decided.status != bulk_pb2.BULK_STATUS_BATCH_WAS_DECIDED:
             batches.check(decided.status)
     batches.run(maker, batches.batch_of(maker, batch.batch_id), lambda _: None)

@@ -9,13 +9,14 @@ import time
 from collections.abc import Iterable
 
 import numpy as np
-from kibubu.ledger.v1 import ledger_pb2, ledger_pb2_grpc
+from kibubu.ledger.v1 import ledger_pb2
 
 from cluster.chaos.cluster_under_test import ClusterUnderTest
 from cluster.chaos.faults.kinds import fault
 from cluster.chaos.history import Event
 from cluster.harness.packed_transfers import IdSource, fresh_batch, template
 from kibubu_client.errors import KibubuError, NotAppliedError
+from kibubu_shared.admin.calls import method_for
 from kibubu_shared.admin.layout import NODE_IDS
 from kibubu_shared.admin.vocabulary import CODE_CHAOS, LEDGER_KES
 
@@ -37,14 +38,10 @@ def probe_minority(cluster: ClusterUnderTest, node_id: str, event: Event) -> Non
     account = np.ones(1, np.uint64)
     form = template(1, amount_minor=1, ledger=LEDGER_KES, code=CODE_CHAOS)
     batch = fresh_batch(form, IdSource(), account, account + 1)
+    request = ledger_pb2.CreateTransfersPackedRequest(transfers=batch.tobytes())
     started_s = time.monotonic()
     try:
-        cluster.caller.one(
-            cluster.layout.api_address(node_id),
-            lambda c: ledger_pb2_grpc.LedgerServiceStub(c).CreateTransfersPacked,
-            ledger_pb2.CreateTransfersPackedRequest(transfers=batch.tobytes()),
-            timeout_s=_CALL_TIMEOUT_S,
-        )
+        cluster.caller.one(cluster.layout.api_address(node_id), method_for(request), request, timeout_s=_CALL_TIMEOUT_S)
     except NotAppliedError:
         event.notes["minority_refuses_s"] = time.monotonic() - started_s
     except KibubuError as error:

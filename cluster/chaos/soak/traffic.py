@@ -12,14 +12,14 @@ from typing import Any
 
 import aiohttp
 from kibubu.payments.v1 import payments_pb2
-from kibubu.standing_orders.v1 import standing_orders_pb2, standing_orders_pb2_grpc
+from kibubu.standing_orders.v1 import standing_orders_pb2
 
 from cluster.chaos.history import Activity
 from cluster.chaos.soak.evidence import COMPLETED, FAILED, Payout, UtilityBill
 from cluster.harness.customers import payment_request
 from cluster.setup import demo, sandbox
 from kibubu_client import Client, KibubuError
-from kibubu_shared.admin.calls import Caller
+from kibubu_shared.admin.calls import Caller, ask_leader
 from kibubu_shared.admin.ids import fixed_id
 from kibubu_shared.admin.layout import CURRENCY, Layout
 
@@ -32,7 +32,6 @@ AMOUNT_MINOR = 1_000
 PAYOUT_CLIENTS, BILL_CLIENTS = 2, 1
 THINK_S, RETRY_S, CALL_S = 1.0, 0.25, 10.0
 END_S_MAX = 120.0  # for the requests that are unfinished when the traffic stops
-_Stub = standing_orders_pb2_grpc.StandingOrdersServiceStub
 _BILLS = "vtpass"  # The other traffic buys airtime from the same simulator.
 # The simulator refuses a meter that ends in 997, and fails one that ends in 998 after it has accepted the order.
 _METER_ENDINGS = ("123", "123", "997", "123", "998")
@@ -45,23 +44,19 @@ def create_standing_orders(caller: Caller, first_day: int) -> None:
             kind=payments_pb2.PAYMENT_KIND_SEND_MONEY, payee=payee, amount_minor=AMOUNT_MINOR, currency=CURRENCY,
             every_days=1, first_day=first_day,
         )  # fmt: skip
-        quote = caller.leader(
-            lambda c: _Stub(c).QuoteStandingOrder,
-            standing_orders_pb2.QuoteStandingOrderRequest(msisdn=payer, terms=terms),
-        )
+        quote = ask_leader(caller, standing_orders_pb2.QuoteStandingOrderRequest(msisdn=payer, terms=terms))
         request = standing_orders_pb2.CreateStandingOrderRequest(
             request_id=fixed_id(f"soak order {payer}"), msisdn=payer, terms=terms, pin=demo.DEMO_PIN,
             quote_digest=quote.order.quote_digest,
         )  # fmt: skip
-        created = caller.leader(lambda c: _Stub(c).CreateStandingOrder, request)
+        created = ask_leader(caller, request)
         if created.status_name != "ok":
             raise KibubuError(f"the standing order of {payer}: {created.status_name}")
 
 
 def last_paid_day(caller: Caller) -> int:
     """Return the last day whose standing orders have all been attempted, or 0."""
-    request = standing_orders_pb2.ListRunsRequest(currency=CURRENCY)
-    runs = caller.leader(lambda c: _Stub(c).ListRuns, request).runs
+    runs = ask_leader(caller, standing_orders_pb2.ListRunsRequest(currency=CURRENCY)).runs
     return int(runs[0].day) if runs else 0
 
 
