@@ -20,7 +20,7 @@ from kibubu.rails.v1 import reconciliation_pb2
 from starlette.responses import Response
 
 from console.errors import RefusedError, not_found
-from console.finance.floats import OUTLETS
+from console.finance.floats import OUTLETS, account_with_handle
 from console.jobs import Job
 from console.labels import PARTNER_STATES
 from console.languages import N_
@@ -139,11 +139,7 @@ def account_in_form(ctx: RequestContext, kind: str) -> ledger_pb2.Account:
     if kind == "partner":
         kind, value = "system", f"{letters}/partner-{value}"
     value = normalised(value, letters) if kind == "msisdn" else value.replace(" ", "")
-    handles = [ledger_pb2.Handle(key=kind, value=value, ledger=ctx.currency.number)]
-    found = ctx.ask(ledger_pb2.LookupAccountsRequest(handles=handles)).accounts[0] if value else ledger_pb2.Account()
-    if not found.account_number:
-        raise RefusedError(N_("There is no such account in {currency}."), field="number", currency=letters)
-    return found
+    return account_with_handle(ctx, kind, value)
 
 
 @pages.get("/suspense", _READING)

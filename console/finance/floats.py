@@ -64,11 +64,16 @@ def outlet_in_form(ctx: RequestContext, kind: str) -> ledger_pb2.Account:
     if not is_own and kind not in OUTLETS:
         raise RefusedError(N_("Choose an option from the list."), field="kind")
     key, value = ("system", f"{letters}/{kind}") if is_own else (kind, ctx.needed("number", 32).replace(" ", ""))
-    handle = ledger_pb2.Handle(key=key, value=value, ledger=ctx.currency.number)
-    account: ledger_pb2.Account = ctx.ask(ledger_pb2.LookupAccountsRequest(handles=[handle])).accounts[0]
-    if not account.account_number:
-        raise RefusedError(N_("There is no such account in {currency}."), field="number", currency=letters)
-    return account
+    return account_with_handle(ctx, key, value)
+
+
+def account_with_handle(ctx: RequestContext, key: str, value: str) -> ledger_pb2.Account:
+    """Return the account in the form's currency. Raises RefusedError for the field `number` if there is none."""
+    handles = [ledger_pb2.Handle(key=key, value=value, ledger=ctx.currency.number)]
+    found = ctx.ask(ledger_pb2.LookupAccountsRequest(handles=handles)).accounts[0] if value else ledger_pb2.Account()
+    if not found.account_number:
+        raise RefusedError(N_("There is no such account in {currency}."), field="number", currency=ctx.currency.letters)
+    return found
 
 
 @pages.get("/float", (FINANCE,))
@@ -139,8 +144,7 @@ def _move(ctx: RequestContext) -> Response:
         raise RefusedError(_CONFLICTS[answer.status_name], field="reference", reference=reference)
     detail = f"{'Redemption' if is_out else 'Float'} of {amount} for {who}, bank reference {request.reference}"
     if answer.status_name == "waits_for_another_person":
-        ctx.record("proposed", f"/proposals/{answer.proposal_id}", f"{detail}: {ctx.reason}".removesuffix(": "))
-        return ctx.done(f"/proposals/{answer.proposal_id}", N_("The request is pending approval."))
+        return ctx.proposed(answer.proposal_id, f"{detail}: {ctx.reason}".removesuffix(": "))
     if answer.status_name != "ok":
         raise refused_by_ledger(answer.status_name)
     ctx.record("paid", f"/accounts/{account.account_number}", detail)
