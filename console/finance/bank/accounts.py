@@ -40,11 +40,17 @@ _LISTED = (
     .order_by(bank_accounts.c.name)
 )
 _line, _amount = bank_lines.c, bank_lines.c.amount_minor
-_ENTRIES = _line.currency == sa.bindparam("letters"), _line.bank_account == sa.bindparam("name"), _line.entry.is_(None)
-_MOVED_AFTER = sa.select(total(_amount)).where(*_ENTRIES, _line.day > sa.bindparam("day"))
+
+
+def _entries(letters: str | sa.BindParameter[str], name: str | sa.BindParameter[str]) -> sa.ColumnElement[bool]:
+    return sa.and_(_line.currency == letters, _line.bank_account == name, _line.entry.is_(None))
+
+
+_ENTRIES = _entries(sa.bindparam("letters"), sa.bindparam("name"))
+_MOVED_AFTER = sa.select(total(_amount)).where(_ENTRIES, _line.day > sa.bindparam("day"))
 _TURNOVER = sa.select(
     sa.func.count(), total(sa.case((_amount > 0, _amount))), total(sa.case((_amount < 0, -_amount)))
-).where(*_ENTRIES, _line.day == sa.bindparam("day"))
+).where(_ENTRIES, _line.day == sa.bindparam("day"))
 
 
 class BankAccounts:
@@ -86,10 +92,6 @@ class BankAccounts:
         ended_ns = self._scope.currency.clock.end_ns(day)
         times = {"day": day, "day_before": day - _DAY, "day_after": day + _DAY, "ended_ns": ended_ns}
         return bool(self._scope.records.scalar(_whole_day_query(), letters=self._letters, name=account.name, **times))
-
-    def _entries(self, name: str) -> sa.ColumnElement[bool]:
-        c = bank_lines.c
-        return sa.and_(c.currency == self._letters, c.bank_account == name, c.entry.is_(None))
 
     def files(self, before: int, count: int) -> Sequence[AnyRow]:
         c = bank_files.c
@@ -173,7 +175,7 @@ class BankAccounts:
         groups, stored = defaultdict(list), defaultdict[tuple[date, int], dict[int, BankLine]](dict)
         for line in statement.lines:
             groups[line[:2]].append(line)
-        for row in db.execute(bank_lines.select().where(self._entries(name), _within(statement))):
+        for row in db.execute(bank_lines.select().where(_entries(self._letters, name), _within(statement))):
             line = BankLine(row.day, row.amount_minor, row.reference, row.text, bank_reference=row.bank_reference)
             stored[line[:2]][row.number] = line
         for key, lines in groups.items():
@@ -222,14 +224,14 @@ class BankAccounts:
         counts, name = Counter(line[:2] for line in statement.lines), statement.bank_account
         for line in (one for one in statement.lines if one.parts and counts[one[:2]] == 1):
             alike = bank_lines.select().filter_by(day=line.day, amount_minor=line.amount_minor)
-            stored = db.execute(alike.where(self._entries(name))).all()
+            stored = db.execute(alike.where(_entries(self._letters, name))).all()
             if len(stored) == 1 and not (stored[0].is_retired or stored[0].settlement or stored[0].used_for):
                 self._split(db, name, stored[0].number, line, file)
 
     def _joined(self, account: BankAccount, statement: Statement) -> tuple[BankAccount, list[BankLine]]:
         c = bank_lines.c
         query = sa.select(c.day, c.amount_minor, sa.func.count()).group_by(c.day, c.amount_minor)
-        rows = self._scope.records.rows(query.where(self._entries(account.name), _within(statement)))
+        rows = self._scope.records.rows(query.where(_entries(self._letters, account.name), _within(statement)))
         known = Counter({(day, amount_minor): count for day, amount_minor, count in rows})
         moved_minor = self.balance_minor(account, statement.first_day) - account.opening_minor
         return joined(account, known, moved_minor, statement)
@@ -299,7 +301,7 @@ def _whole_day_query() -> sa.Executable:
     has_begun, is_imported_later = c.first_day <= given("day"), c.time_ns >= given("ended_ns")
     covers = sa.and_(has_begun, c.last_complete_day >= given("day"))
     # Without stored periods, a day counts if it has lines and a later day has begun.
-    has_lines = sa.exists().where(*_ENTRIES, _line.day == given("day"), _line.file.is_(None))
+    has_lines = sa.exists().where(_ENTRIES, _line.day == given("day"), _line.file.is_(None))
     earlier_release = sa.and_(c.first_day.is_(None), is_imported_later, has_lines)
     is_partial = sa.exists().where(own, has_begun, c.last_complete_day == given("day_before"), ~is_imported_later)
     is_continued = sa.exists().where(own, c.first_day == given("day_after"))
