@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import date, timedelta
 
-from console.index.names import words_of
+from console.index.name_search import words_of
 from kibubu_client.amounts import currencies_named, without_currency
 from kibubu_client.operator import current_operator
 from kibubu_client.phones import normalised

@@ -8,6 +8,7 @@ The databases receive only the words' tokens (see NameKey).
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from hashlib import blake2b
@@ -20,7 +21,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from console.database.engine import is_postgres
-from console.index.names import words_of
+from kibubu_shared.tables.header import folded
 
 PREFIX_LETTERS_MIN = 3
 FIRST_DIGITS, LETTER_DIGITS = 10, 5  # a token's digits for the shortest prefix, and for each further letter
@@ -28,6 +29,9 @@ _LETTERS_MAX = 64  # the rest of a word is ignored
 _WORDS_CACHED_MAX = 65_536
 _NONCE_BYTES = 12
 _BEYOND_ALL = (1 << 63) - 1
+_BETWEEN_WORDS = re.compile(r"[\s,./&()_\u2010-\u2015-]+")
+# Letters of Akan, Ewe, Luganda, Fula and French that have no accent to strip, and that few keyboards have.
+_AS_TYPED = str.maketrans({"ɛ": "e", "ɔ": "o", "ŋ": "ng", "ɲ": "ny", "ɖ": "d", "ƒ": "f", "ʋ": "v", "œ": "oe", "ʼ": ""})
 _NEWEST = 50_000  # how many names PostgreSQL reads in order before it uses its inverted index
 _IN_NEWEST = sa.text(f"""
     SELECT number FROM (SELECT * FROM names WHERE number < :before ORDER BY number DESC LIMIT {_NEWEST}) newest
@@ -42,6 +46,11 @@ _IN_SQLITE = sa.text(
 )
 SQLITE_TABLES = sa.table("names_data"), sa.table("names_idx")  # where FTS5 stores the words
 POSTGRES_INDEX = "CREATE INDEX names_by_word ON names USING gin (words)"
+
+
+def words_of(name: str) -> list[str]:
+    """Normalise a name for searching: Ng'ang'a becomes nganga, and Adébáyọ̀ becomes adebayo."""
+    return [word for part in _BETWEEN_WORDS.split(name) if (word := folded(part).translate(_AS_TYPED))]
 
 
 class NameKey:

@@ -1,6 +1,6 @@
 import pytest
 
-from console.index.names import words_of
+from console.index.name_search import words_of
 
 
 @pytest.mark.parametrize(

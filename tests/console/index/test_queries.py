@@ -8,7 +8,7 @@ from kibubu.ledger.v1 import ledger_pb2
 
 from console.errors import RefusedError
 from console.index import queries, tables, writer
-from console.index.names import words_of
+from console.index.name_search import words_of
 from console.index.queries import PaymentFilter, Span
 from console.index.tables import position_and_offset
 from console.limits import ROWS_SHOWN_MAX
