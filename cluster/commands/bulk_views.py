@@ -119,7 +119,7 @@ def print_review(review: BatchPreview, available_minor: int, shown: int) -> None
     )
     for what, rows in (
         ("rows, the largest first", sorted(review.rows, key=lambda one: -one.row.amount_minor)),
-        ("rows cannot be paid at present", review.hindered()),
+        ("rows cannot be paid at present", review.unpayable()),
         ("rows are for payees who appear more than once", review.doubles()),
     ):
         if rows:

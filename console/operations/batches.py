@@ -45,7 +45,7 @@ class BatchOverview:
     repeats: list[bulk_pb2.Repeat]
     tally: batches.BatchProgress
     fees_minor: int
-    hindered: list[bulk_pb2.RowOutcome]
+    unpayable: list[bulk_pb2.RowOutcome]
     largest: list[bulk_pb2.RowOutcome]
     changed: list[Payee]
 
@@ -72,7 +72,7 @@ def _overview_of(batch: bulk_pb2.Batch, caller: Caller, job: Job) -> BatchOvervi
     largest = sorted(review.rows, key=lambda one: -one.row.amount_minor)
     changed = [one for one in review.people if one.change in CHANGES]
     return BatchOverview(
-        review, batches.repeats_of(caller, batch.batch_id), tally, fees_minor, review.hindered(), largest, changed
+        review, batches.repeats_of(caller, batch.batch_id), tally, fees_minor, review.unpayable(), largest, changed
     )
 
 

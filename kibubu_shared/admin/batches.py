@@ -320,7 +320,7 @@ class BatchPreview:
     def due(self) -> list[bulk_pb2.RowOutcome]:
         return [one for one in self.rows if not one.outcome.receipt]
 
-    def hindered(self) -> list[bulk_pb2.RowOutcome]:
+    def unpayable(self) -> list[bulk_pb2.RowOutcome]:
         return [one for one in self.due if one.prospect.status_name not in ("ok", "")]
 
     def doubles(self) -> list[bulk_pb2.RowOutcome]:

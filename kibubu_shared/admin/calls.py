@@ -99,7 +99,7 @@ class Caller:
         end_s = time.monotonic() + self._deadline_s
         while True:
             codes = set()
-            for address in self._reporters(goes_on=bool(request.page_token)):
+            for address in self._reporters(continues=bool(request.page_token)):
                 try:
                     answer = method(self.channel(address))(request, timeout=REPORT_TIMEOUT_S)
                 except grpc.RpcError as raw:
@@ -117,9 +117,9 @@ class Caller:
                 raise NotAppliedError(f"no node could make the report: {error.details()}") from error
             time.sleep(_REPORT_PAUSE_S)
 
-    def _reporters(self, *, goes_on: bool) -> list[str]:
+    def _reporters(self, *, continues: bool) -> list[str]:
         others = [address for address in self._addresses if address != self._route.address]
-        return sorted([*others, self._route.address], key=lambda address: goes_on and address != self._reporter)
+        return sorted([*others, self._route.address], key=lambda address: continues and address != self._reporter)
 
     def leader(self, method: Method[Response], request: Any, deadline_s: float | None = None) -> Response:
         """Call the leader, resending the same request until it is answered or the deadline passes."""

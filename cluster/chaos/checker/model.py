@@ -252,8 +252,8 @@ def _as_decided(log: Records) -> tuple[Records, Records]:
     A chain with a refused member is never held, so its other members are decided as they were sent.
     """
     held, refused = np.isin(log["decision"], FRAUD_HOLDS), log["decision"] == FRAUD_REFUSES
-    goes_on = log["flags"] & LINKED != 0
-    chains = np.cumsum(np.concatenate([[0], ~goes_on[:-1]]))[: len(log)]  # Each row's chain number.
+    is_linked = log["flags"] & LINKED != 0
+    chains = np.cumsum(np.concatenate([[0], ~is_linked[:-1]]))[: len(log)]  # Each row's chain number.
     held &= ~np.isin(chains, chains[refused])
     flags = log["flags"].astype(np.int64) | held * (PENDING | BY_FRAUD_HELD) | refused * BY_FRAUD_REFUSED
     return flags, np.where(held, HELD_S, log["timeout_s"])
