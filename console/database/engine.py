@@ -101,7 +101,10 @@ class Database:
             url, connect = "sqlite://", partial(_connect_sqlite, place, pragmas)
             if place is None:
                 pool = {"poolclass": sa.StaticPool}
-        self.engine = sa.create_engine(url, creator=connect, hide_parameters=True, **pool)
+        self.engine = self._write_engine = engine = sa.create_engine(url, creator=connect, hide_parameters=True, **pool)
+        # Writes to a file keep to one connection. Each connection has a page cache, which another's write makes stale.
+        if isinstance(place, Path):
+            self._write_engine = sa.Engine(engine.pool.recreate(), engine.dialect, engine.url, hide_parameters=True)
 
     @property
     def is_in_transaction(self) -> bool:
@@ -152,18 +155,20 @@ class Database:
             return db.scalar(query, parameters)
 
     @contextmanager
-    def _connected(self) -> Iterator[sa.Connection]:
+    def _connected(self, *, is_writing: bool) -> Iterator[sa.Connection]:
         """Lend a connection. The thread of a cancelled task can return it after `close`, and must then close it."""
+        engine = self._write_engine if is_writing else self.engine
+        pool = engine.pool
         try:
-            with self.engine.connect() as db:
+            with engine.connect() as db:
                 yield db
         finally:
-            if self._is_closed:
-                self.engine.pool.dispose()
+            if self._is_closed or pool is not engine.pool:
+                pool.dispose()
 
     @contextmanager
     def _begun(self, *, is_writing: bool) -> Iterator[sa.Connection]:
-        with self._connected() as db:
+        with self._connected(is_writing=is_writing) as db:
             if self.is_postgres and not is_writing:
                 db.execution_options(isolation_level="REPEATABLE READ", postgresql_readonly=True)
             with db.begin():
@@ -198,7 +203,7 @@ class Database:
                 db.exec_driver_sql(f"DELETE FROM {name}")
                 db.exec_driver_sql(f"INSERT INTO {name} SELECT * FROM kept")
                 db.exec_driver_sql("DROP TABLE kept")
-        with self._writer, self._connected() as db:
+        with self._writer, self._connected(is_writing=True) as db:
             db.exec_driver_sql(f"PRAGMA busy_timeout = {_CHECKPOINT_WAIT_MS}")
             try:
                 is_blocked = db.exec_driver_sql("PRAGMA wal_checkpoint(TRUNCATE)").one()[0]
@@ -211,6 +216,13 @@ class Database:
         with self._writer if self.place is None else nullcontext():
             self._is_closed = True
             self.engine.pool.dispose()  # `engine.dispose` would abandon the pool to which lent connections return.
+            self._write_engine.pool.dispose()
+
+    def reopen(self) -> None:
+        """Keep connections again after `close`. Those lent before are not reused, because their file may be gone."""
+        for engine in (self.engine, self._write_engine):
+            engine.dispose()
+        self._is_closed = False
 
 
 def _key_of(lock: str) -> int:

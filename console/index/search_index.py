@@ -217,6 +217,7 @@ class SearchIndex:
             self._database.close()
             for end in ("-wal", "-shm", ""):
                 self.path.with_name(self.path.name + end).unlink(missing_ok=True)
+            self._database.reopen()
             self._open()
 
     def close(self) -> None:

@@ -1,6 +1,7 @@
 import sqlite3
 import tarfile
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
@@ -165,3 +166,19 @@ def test_a_place_in_a_log_that_is_restored_in_2056_fits_64_bits():
     position = Generation(2_740_000_000).position
     assert position_and_offset(place_of(position, 70_000)) == (position, 70_000)
     assert place_of(position, 0) < 1 << 63
+
+
+@pytest.mark.parametrize("is_rebuilt", [False, True])
+def test_all_writes_to_a_file_share_one_connection_and_so_one_page_cache(tmp_path, is_rebuilt):
+    def connection_of_a_write():
+        with index.writing() as db:
+            return db.connection.dbapi_connection
+
+    with closing(SearchIndex(tmp_path, bytes(32))) as index, ThreadPoolExecutor(1) as thread:
+        if is_rebuilt:
+            index.rebuild()
+        first = connection_of_a_write()
+        assert connection_of_a_write() is first
+        with index.reading():
+            assert thread.submit(connection_of_a_write).result() is first
+    assert [one.name for one in tmp_path.iterdir()] == ["index.sqlite"]  # The last connection removes SQLite's log.
