@@ -170,6 +170,8 @@ class SelfServiceServicer(Servicer):
             content = content_hash(PIN_ALONE.kind, str(account), "", request.window_s, "", REPEAT_RULE.name)
             order = Order(request_id, PIN_ALONE, ledger, content, account, account)
             signed = await self._pipeline.decide(order, request.pin)
+            if self._view.store.remembered(request.request_id) is None:
+                signed = current_verdict(self._view, account, signed)
             if signed.status:
                 return with_status(
                     pb.OwnAccountResponse, PaymentStatus(signed.status), pin_tries_left=signed.pin_tries_left

@@ -17,6 +17,7 @@ from node.products.reversals.public import RESERVED_S
 from node.service.operations.operation_limits import REQUESTS_OF_BUSINESS_MAX
 from node.service.payments.history import id_of, original_of
 from node.service.payments.holdings import fund_accounts
+from node.service.payments.pin_orders import current_verdict
 from node.service.product import NodeParts, ProductServicer
 from node.service.rpc.auth import role_of
 from node.service.rpc.codec import id_from_bytes
@@ -54,6 +55,8 @@ class PayRequestsServicer(ProductServicer, payments_pb2_grpc.PayRequestsServiceS
         if isinstance(order, PaymentStatus):
             return _response(order)
         outcome = await self._parts.pipeline.decide(order, pin)
+        if self._requests.find(new.pay_request_id) is None:
+            outcome = current_verdict(self._view, order.signer_account, outcome)
         if outcome.status == PaymentStatus.OK:
             return None
         response = _response(PaymentStatus(outcome.status))

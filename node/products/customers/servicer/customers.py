@@ -46,6 +46,7 @@ from node.service.approvals.maker_checker_rules import MakerCheckerRules
 from node.service.approvals.proposals import Proposals
 from node.service.limits import AGE_YEARS_MAX, ID_CHARACTERS_MAX, ID_CHARACTERS_MIN, PERMIT_S
 from node.service.payments.order import OK, Order
+from node.service.payments.pin_orders import current_verdict
 from node.service.product import NodeParts, ProductServicer
 from node.service.rpc.auth import person_of
 from node.service.rpc.codec import CustomerStatus, customer_status_name
@@ -204,6 +205,8 @@ class CustomersServicer(ProductServicer, customers_pb2_grpc.CustomersServiceServ
         try_id = ring.try_id(partial(_try_id, fingerprint, account, pin))
         order = Order(try_id, terms, CURRENCIES[phone.currency].number, 0, account, account)
         outcome = await self._parts.pipeline.decide(order, pin)
+        if terms is PIN_ALONE:  # A repeated PIN change still needs its permit, which cannot set another PIN.
+            outcome = current_verdict(self._view, account, outcome)
         if outcome.status:
             return Answer(outcome.status, outcome.pin_tries_left if outcome.status == PaymentStatus.PIN_WRONG else 0)
         # Guesses are not counted while locked, so a retry must not confirm one.
