@@ -45,7 +45,9 @@ class Batcher(Generic[Item, Reply]):
             del self._queued[: len(batch)]
             failure: KibubuError = UnknownOutcomeError("the call to the leader was interrupted")
             try:
-                for (_, reply), value in zip(batch, await self._send([item for item, _ in batch]), strict=True):
+                if len(values := await self._send([item for item, _ in batch])) != len(batch):
+                    raise UnknownOutcomeError(f"{len(batch)} requests got {len(values)} responses")
+                for (_, reply), value in zip(batch, values, strict=True):
                     if not reply.done():  # The caller may have given up.
                         reply.set_result(value)
             except KibubuError as error:

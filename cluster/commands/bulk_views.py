@@ -104,8 +104,8 @@ def print_rows(batch: bulk_pb2.Batch, rows: Iterable[bulk_pb2.RowOutcome]) -> No
 
 
 def _outlook(one: bulk_pb2.RowOutcome) -> str:
-    is_hindered = not one.decided and one.prospect.status_name not in ("ok", "")
-    return f"would be {one.prospect.status_name}" if is_hindered else batches.status_of(one)
+    is_unpayable = not one.decided and one.prospect.status_name not in ("ok", "")
+    return f"would be {one.prospect.status_name}" if is_unpayable else batches.status_of(one)
 
 
 def print_review(review: BatchPreview, available_minor: int, shown: int) -> None:

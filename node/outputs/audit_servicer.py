@@ -191,9 +191,7 @@ class AuditServicer(Servicer, audit_pb2_grpc.AuditServiceServicer):
             raise InvalidRequestError("to_time_ns: must not be before from_time_ns")
         await self._barrier()
         before = int(request.page_token or 0)
-        return await self._reports.run(
-            partial(_audit_page, self._store, request, before, size), is_continued=bool(before)
-        )
+        return await self._reports.run(partial(_audit_page, self._store, request, before, size), continues=bool(before))
 
 
 def anchor_command(request: staff_pb2.AnchorAuditLogRequest) -> raft_pb2.Command:

@@ -174,7 +174,7 @@ class AdminServicer(Servicer, admin_pb2_grpc.AdminServiceServicer):
             is_begun = False
             while first <= last:
                 previous = self._store.chain_hash_at(first - 1) if first > 1 else CHAIN_START
-                batches = await self._reports.run(partial(self._export, first, last), is_continued=is_begun)
+                batches = await self._reports.run(partial(self._export, first, last), continues=is_begun)
                 is_begun = True
                 yield pb.ExportLogResponse(
                     previous_chain_hash=previous or b"", entries=[_exported(batch) for batch in batches]

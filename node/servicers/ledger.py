@@ -313,7 +313,7 @@ class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
             await self._barrier()  # On a follower, this redirects the caller to the leader.
         if parts is None or last > store.applied_position:
             raise InvalidRequestError(_BAD_TOKEN)
-        return await self._reports.run(lambda is_over: next_page(store, parts, ledgers, is_over), is_continued=True)
+        return await self._reports.run(lambda is_over: next_page(store, parts, ledgers, is_over), continues=True)
 
     async def _scan(self, work: Callable[[IsOver], _Page]) -> _Page:
         """Run a scan of an account's history in a report thread. Raise InvalidRequestError for a bad page token."""

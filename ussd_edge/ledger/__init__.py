@@ -144,7 +144,8 @@ class LedgerAnswers:
             return self.institutions.answer
         if isinstance(ask, AskProfile):
             return Answer("ok", profile=await self.reader.read_profile())
-        # An ID from StepIds.of depends on whether the gateway has reused the session's ID.
+        # An ID from StepIds.of depends on whether the gateway has reused the session's ID. The check also stores
+        # the ID's first use, which the reads of standing orders do too.
         if isinstance(ask, asks.AskBalance | asks.AskOfStandingOrder) or (isinstance(ask, AskCall) and ask.purpose):
             ids.is_session_id_reused = await self._shown.is_session_id_reused()
         if isinstance(ask, AskCall):

@@ -1,4 +1,4 @@
-"""This module answers the menu's queries about an account: its balance, its lists and the terms of its products."""
+"""This module answers the menu's queries for an account's balance, lists and terms, and ends consents and requests."""
 
 from __future__ import annotations
 

@@ -209,7 +209,8 @@ class Answer(Struct, gc=False):
 
     def response_as(self, response_type: type[Response]) -> Response:
         """Return the ledger's response, or an empty one if the ledger did not answer."""
-        return self.response if isinstance(self.response, response_type) else response_type()
+        assert self.response is None or isinstance(self.response, response_type)
+        return response_type() if self.response is None else self.response
 
 
 # After these statuses nothing was paid, and a new quote is shown.

@@ -26,12 +26,12 @@ class ReportThreads:
         self._pool = ThreadPoolExecutor(limits.REPORT_THREADS, "kibubu-reports")
         self._inside = 0
 
-    async def run(self, work: Callable[[IsOver], T], *, is_continued: bool = False) -> T:
+    async def run(self, work: Callable[[IsOver], T], *, continues: bool = False) -> T:
         """Run `work` in a report thread. It receives a function that returns whether its time is up.
 
-        Raises QueueFullError if too many reports are queued, unless `is_continued` marks a partly read report.
+        Raises QueueFullError if too many reports are queued, unless `continues` marks a partly read report.
         """
-        if self._inside >= limits.REPORT_THREADS + limits.REPORTS_WAITING_MAX and not is_continued:
+        if self._inside >= limits.REPORT_THREADS + limits.REPORTS_WAITING_MAX and not continues:
             raise self._queue_full(
                 "reports",
                 f"busy: this node already has {self._inside} reports in progress; try again later, or use another node",
