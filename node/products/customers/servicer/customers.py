@@ -205,7 +205,7 @@ class CustomersServicer(ProductServicer, customers_pb2_grpc.CustomersServiceServ
         try_id = ring.try_id(partial(_try_id, fingerprint, account, pin))
         order = Order(try_id, terms, CURRENCIES[phone.currency].number, 0, account, account)
         outcome = await self._parts.pipeline.decide(order, pin)
-        if terms is PIN_ALONE:  # A repeated PIN change still needs its permit, which cannot set another PIN.
+        if terms is PIN_ALONE:  # CheckPin is exempt: a repeated PIN change needs its permit, which sets no other PIN.
             outcome = current_verdict(self._view, account, outcome)
         if outcome.status:
             return Answer(outcome.status, outcome.pin_tries_left if outcome.status == PaymentStatus.PIN_WRONG else 0)
