@@ -214,7 +214,7 @@ class Node:
         return server
 
     def _fraud_client(self) -> FraudClient | None:
-        """Return the fraud sidecar's client, or None if there is none. Payments then record that scoring was off."""
+        """Return the fraud sidecar's client, or None without a sidecar. Payments then record that scoring was off."""
         address, deadline_ms, tls = self._config.fraud_address, self._config.fraud_deadline_ms, self._config.tls
         thresholds = thresholds_in_force(self._store)
         if not address:

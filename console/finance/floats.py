@@ -68,7 +68,7 @@ def outlet_in_form(ctx: RequestContext, kind: str) -> ledger_pb2.Account:
 
 
 def account_with_handle(ctx: RequestContext, key: str, value: str) -> ledger_pb2.Account:
-    """Return the account in the form's currency. Raises RefusedError for the field `number` if there is none."""
+    """Return the account in the form's currency. Raises RefusedError for the field `number` if it does not exist."""
     handles = [ledger_pb2.Handle(key=key, value=value, ledger=ctx.currency.number)]
     found = ctx.ask(ledger_pb2.LookupAccountsRequest(handles=handles)).accounts[0] if value else ledger_pb2.Account()
     if not found.account_number:

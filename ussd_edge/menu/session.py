@@ -49,7 +49,7 @@ from ussd_edge.menu.paging import NEXT, Screen, View
 from ussd_edge.menu.state import BACK, CONTINUE, HOME, MenuState, Phone, initial_state, last_view
 from ussd_edge.menu.texts import N_
 
-# The numbers that each journey's first screen lists. If there are none, the journey's next screen says why.
+# The numbers that each journey's first screen lists. If the list is empty, the journey's next screen says why.
 _LISTED: Mapping[Journey | Menu, Callable[[MenuState], Asking[list[int]]]] = {
     journeys.START_LOCK: save_and_borrow.lock_days,
     journeys.REFUSE_A_REQUEST: listings.request_numbers,
