@@ -23,11 +23,9 @@ from node.consensus.contract import Consensus
 from node.ledger import layout
 from node.ledger.columns import Column
 from node.ledger.history import Int64s
-from node.ledger.records import split_id
 from node.ledger.statuses import PaymentKind
 from node.ledger.usage import LAST_OUT, TIER
 from node.payments import fast_path as c
-from node.payments.plan import derived_id
 from node.products.customers.records import CustomerStates, profile_of
 from node.service import sources
 from node.service.limits import (
@@ -80,13 +78,13 @@ class Dials:
         states.prefetched_rows = dict(zip(accounts, rows, strict=True))
         heads = [row[_LAST_REFERENCE] if row[LAST_OUT] else 0 for row in rows]
         sends = list(map(_last_sends, store.payments_made(accounts, heads, DIAL_WALK_MAX)))
-        reversed_ids = self._reversed([one.payment_id for some in sends for one in some or ()])
+        untouched = self._view.history.never_reversed([one.payment_id for some in sends for one in some or ()])
         # Each kind of look-up runs for the whole batch, which keeps its code in the processor's caches.
         numbers = {one.payee: parties.handle_of(one.payee, "msisdn") for some in sends for one in some or ()}
         names = {payee: parties.name_of(payee) for payee in numbers}
         are_listed = [
             some is not None
-            and all(self._is_listable(one, row[_LEDGER], numbers[one.payee], reversed_ids) for one in some)
+            and all(self._is_listable(one, row[_LEDGER], numbers[one.payee], untouched) for one in some)
             for some, row in zip(sends, rows, strict=True)
         ]
         profiles, add_dial = [profile_of(states, phone, as_of_ns) for phone in found], response.dials.add
@@ -98,17 +96,10 @@ class Dials:
                     amount_minor=one.amount_minor, pay_time_ns=one.timestamp_ns,
                 )  # fmt: skip
 
-    def _reversed(self, payment_ids: Sequence[int]) -> set[int]:
-        """Return those of the payments that have a reversal or a refund."""
-        if not payment_ids:
-            return set()
-        words = np.array([split_id(derived_id(one, "reversal")) for one in payment_ids], np.uint64).view(np.int64)
-        return {payment_ids[at] for at in np.flatnonzero(self._view.store.references(words)).tolist()}
-
-    def _is_listable(self, send: PaymentMade, ledger: int, number: str, reversed_ids: set[int]) -> bool:
+    def _is_listable(self, send: PaymentMade, ledger: int, number: str, untouched: set[int]) -> bool:
         """Return False if the send was undone or the payee's number has changed hands."""
         store, parties = self._view.store, self._view.parties
-        if send.payment_id in reversed_ids or (send.was_reserved and store.pending_end(send.reference) in _UNDONE):
+        if send.payment_id not in untouched or (send.was_reserved and store.pending_end(send.reference) in _UNDONE):
             return False
         return parties.account(ledger, "msisdn", number) == send.payee
 

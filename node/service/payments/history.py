@@ -278,6 +278,11 @@ class PaymentHistory:
         """Return when a reversal of the payment was first requested or made, or 0 if never."""
         return next((one.timestamp_ns for one in self.reversals_of(original)), 0)
 
+    def never_reversed(self, payment_ids: Sequence[int]) -> set[int]:
+        """Return those of the payments that have no attempt at a reversal or a refund, with one look-up."""
+        are_used = self._store.are_used([derived_id(one, "reversal") for one in payment_ids])
+        return {one for one, is_used in zip(payment_ids, are_used, strict=True) if not is_used}
+
     def returned_minor(self, payment_id: int) -> int:
         """Return what the payee gave back for good. Reserved reversals are left out, because they can be voided."""
         found = self._reversal_legs(payment_id)

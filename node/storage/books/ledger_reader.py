@@ -43,6 +43,7 @@ from node.storage.books.payments_made import (
     Batches,
     Move,
     PaymentMade,
+    Principal,
     Step,
     moves_of,
     payments_made,
@@ -430,15 +431,16 @@ class LedgerReader:
                 payments_made(batches, *one, transfers_max, codes) for one in zip(accounts, references, strict=True)
             ]
 
-    def principals_from(self, payer: int, account: int, since_ns: int, transfers_max: int) -> list[int] | None:
-        """Return the references of the principal legs from `payer` in an account's history, newest first.
-
-        Return None if the account has more than `transfers_max` transfers since `since_ns`.
-        """
-        _, newest = self.newest_move(account)
+    def principals_from(
+        self, scans: Sequence[tuple[int, int, int]], transfers_max: int
+    ) -> list[list[Principal] | None]:
+        """Do `payments_made.principals_from` for many scans, each a payer, an account and the earliest time."""
+        newest = self.applied_table([account for _, account, _ in scans])[:, Column.LAST_REFERENCE].tolist()
         with self._scanned_batches() as batches:
-            scanned = [*islice(principals_from(batches, payer, account, newest, since_ns), transfers_max + 1)]
-        return [*filter(None, scanned)] if len(scanned) <= transfers_max else None
+            return [
+                principals_from(batches, payer, account, reference, since_ns, transfers_max)
+                for (payer, account, since_ns), reference in zip(scans, newest, strict=True)
+            ]
 
     def moves(self, account: int) -> Iterator[Move]:
         """Yield the changes of an account's posted balance, newest first. No LMDB transaction stays open."""

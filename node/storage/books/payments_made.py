@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import struct
 from bisect import bisect_right
-from collections.abc import Callable, Iterator, Set
+from collections.abc import Callable, Set
 from typing import Any, NamedTuple
 
 from msgspec import Struct
@@ -95,20 +95,39 @@ def payments_made(
     return made, reference
 
 
-def principals_from(batches: Batches, payer: int, account: int, reference: int, since_ns: int) -> Iterator[int]:
-    """Scan the account's transfers back to `since_ns`. Yield the reference of a principal from `payer`, or else 0."""
-    while reference:
+class Principal(Struct, frozen=True, gc=False):
+    payment_id: int
+    payee: int
+    amount_minor: int
+
+
+def principals_from(
+    batches: Batches, payer: int, account: int, reference: int, since_ns: int, transfers_max: int
+) -> list[Principal] | None:
+    """Return the principal legs from `payer` in an account's history, from this transfer back to `since_ns`.
+
+    Return None if that part of the history has more than `transfers_max` transfers.
+    """
+    found: list[Principal] = []
+    for _ in range(transfers_max + 1):
+        if not reference:
+            return found
         batch, _, transfers_at = batches[reference >> OFFSET_BITS]
         if batch.timestamp_ns < since_ns:
-            return
+            return found
         offset = reference & _OFFSET_MASK
-        debit, credit, _, code, _ = _LEG.unpack_from(batch.entry, transfers_at + offset * _LEG_BYTES)
+        debit, credit, group, code, flags = _LEG.unpack_from(batch.entry, transfers_at + offset * _LEG_BYTES)
         debit_previous, credit_previous, original = _LINKS.unpack_from(batch.outcomes.data, offset * _LINKS_BYTES)
-        debit = debit or _fields_at(batches, original)[0]
-        if debit != account and credit not in (account, 0):
+        pending_minor = 0
+        if original:  # A post or void may omit the accounts and the amount of its pending transfer.
+            debit, credit, pending_minor, *_ = _fields_at(batches, original)
+        if account not in (debit, credit):
             raise BrokenHistoryError(f"the history of account {account} leads to another account's transfer")
-        yield reference if debit == payer and code in PRINCIPALS else 0
+        if debit == payer and code in PRINCIPALS:
+            amount_minor = _fields_at(batches, reference)[2] or (0 if flags & _NOT_MOVED else pending_minor)
+            found.append(Principal(int.from_bytes(group, "little"), credit, amount_minor))
         reference = debit_previous if debit == account else credit_previous
+    return None
 
 
 class Move(Struct, frozen=True, gc=False):

@@ -12,9 +12,11 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu_client import pack_transfer
 from node.ledger.entry import encode_entry
 from node.ledger.history import BrokenHistoryError
-from node.ledger.records import TransferFlag, reference_of
+from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind, TransferCode
+from node.service.payments.history import payment_id_of
 from node.service.payments.stages.pricing import DEPOSITS_WALK_MAX
+from node.storage.books.payments_made import Principal
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import START_NS, OneNode, raw
 
@@ -113,7 +115,7 @@ async def test_only_the_agents_own_deposits_are_read_in_full(counter):
     store = counter.node.store
     with patch.object(store, "transfer_at", wraps=store.transfer_at) as read:
         assert await counter.deposit(100_000) == 100
-    assert read.call_count == 1
+    assert not read.called
 
 
 def test_scan_for_deposits_equals_the_full_history(node):
@@ -131,12 +133,12 @@ def test_scan_for_deposits_equals_the_full_history(node):
     for payer, account, since_ns in product(accounts, accounts, (0, START_NS + 10 * HOUR_NS)):
         history = [one for one in store.statement(account, 0, 100) if one.timestamp_ns >= since_ns]
         expected = [
-            reference_of(one.position, one.offset)
+            Principal(payment_id_of(one), one.record["credit_account"], one.record["amount_minor"])
             for one in history
             if (one.record["debit_account"], one.record["code"]) == (payer, TransferCode.PRINCIPAL)
         ]
-        assert store.principals_from(payer, account, since_ns, len(history)) == expected
-        assert store.principals_from(payer, account, since_ns, len(history) - 1) is None
+        assert store.principals_from([(payer, account, since_ns)], len(history)) == [expected]
+        assert store.principals_from([(payer, account, since_ns)], len(history) - 1) == [None]
 
 
 @pytest.mark.parametrize("seed", range(5))
@@ -158,7 +160,7 @@ async def test_any_order_of_deposits_and_returns(counter, seed):
 def test_scan_for_deposits_detects_a_link_to_another_accounts_transfer(node: OneNode) -> None:
     people, store = node.people(), node.store
     with (
-        patch.object(store, "newest_move", return_value=store.newest_move(people["otieno"])),
+        patch.object(store, "applied_table", return_value=store.applied_table([people["otieno"]])),
         pytest.raises(BrokenHistoryError, match="another account's transfer"),
     ):
-        store.principals_from(people["achieng"], people["wanjiku"], 0, 10)
+        store.principals_from([(people["achieng"], people["wanjiku"], 0)], 10)

@@ -27,7 +27,7 @@ from node.service.payments.rules import NO_ROWS, NOT_SCORED, Funding, Risk, Stag
 from node.service.payments.stages.intake import with_conditions
 from node.service.payments.stages.outcome import STATUS_NAMES, model_name
 from node.service.payments.stages.posting import Proposal
-from node.service.payments.stages.pricing import earned_commission_minor
+from node.service.payments.stages.pricing import Deposit, earned_commissions_minor
 from node.service.payments.stages.risk import FastRisks, Mask
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Applied
@@ -131,12 +131,13 @@ class FastBatch(Struct, frozen=True):
         """Finish the pricing of deposits, which needs their agents' locks."""
         if not (deposits := self._deposits()):
             return self
-        rows = self.rows.copy()
-        for row in deposits:
-            agent, payee, amount_minor, _, number = rows[row, c.PAYER : c.TABLE + 1].tolist()
-            tariff, kind = self.tables[number].tariff, self.tables[number].terms.kind
-            earned_minor = earned_commission_minor(view, tariff, kind, agent, payee, amount_minor, now_ns)
-            rows[row, c.COMMISSION] = max(rows.item(row, c.COMMISSION) - earned_minor, 0)
+        rows, tables = self.rows.copy(), self.tables
+        each = [
+            Deposit(tables[number].tariff, tables[number].terms.kind, agent, payee, amount_minor)
+            for agent, payee, amount_minor, _, number in rows[deposits, c.PAYER : c.TABLE + 1].tolist()
+        ]
+        left_minor = rows[deposits, c.COMMISSION] - earned_commissions_minor(view, each, now_ns)
+        rows[deposits, c.COMMISSION] = np.maximum(left_minor, 0)
         return replace(self, rows=rows)
 
     def as_payments(self) -> overlay.Payments:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
+
+from msgspec import Struct
 
 from kibubu_client.currencies import BY_NUMBER
 from node.ledger.statuses import PaymentKind, PaymentStatus
@@ -11,20 +13,26 @@ from node.ledger.usage import LAST_IN
 from node.payments.kinds import Agent
 from node.payments.tariffs import Tariff
 from node.service.accounts.customer_records import CUSTOMER
-from node.service.payments.history import payment_id_of
 from node.service.payments.order import NOT_PRICED, OK, Order
 from node.service.payments.rules import StagedPayment
 from node.service.payments.view import LedgerView
+from node.storage.books.payments_made import Principal
 
 DEPOSITS_WALK_MAX = 200  # Transfers scanned in one account's day.
 NEW_CUSTOMER_DAYS = 30
 BEARER_IS_CHOSEN = frozenset({PaymentKind.PAY_BILL, PaymentKind.PAY_TILL})  # The merchant chooses who pays the fee.
 
 
-def earned_commission_minor(
-    view: LedgerView, tariff: Tariff, kind: PaymentKind, agent: int, payee: int, amount_minor: int, now_ns: int
-) -> int:
-    """Return what today's earlier deposits have earned, which is deducted from a deposit's commission.
+class Deposit(Struct, frozen=True, gc=False):
+    tariff: Tariff
+    kind: PaymentKind
+    agent: int
+    payee: int
+    amount_minor: int
+
+
+def earned_commissions_minor(view: LedgerView, deposits: Sequence[Deposit], now_ns: int) -> list[int]:
+    """Return for each deposit what today's earlier ones have earned, which is deducted from its commission.
 
     A deposit made in pieces must earn no more than one deposit. Splitting would otherwise pay, because the customer is
     charged only once, on withdrawal. So all deposits by one agent to one account in a local day together earn the
@@ -38,22 +46,47 @@ def earned_commission_minor(
     A fully reversed deposit is left out. After DEPOSITS_WALK_MAX transfers, a deposit of the full amount is assumed,
     because pieces could be hidden behind other transfers.
     """
-    settings = view.customer_settings[BY_NUMBER[tariff.ledger].letters]()
-    is_pooled = settings.pool_deposit_commissions and _is_unproven(view, agent, now_ns, payee)
-    since_ns, largest_minor = tariff.clock.midnight_ns(now_ns), 0
-    if not is_pooled and view.store.columns.item(payee, LAST_IN) < since_ns:
-        return 0
-    deposits = view.store.principals_from(agent, agent if is_pooled else payee, since_ns, DEPOSITS_WALK_MAX)
-    if deposits is None:
-        return tariff.commission_minor(kind, amount_minor)
-    for transfer in map(view.store.transfer_at, deposits):
-        minor, to = int(transfer.record["amount_minor"]), int(transfer.record["credit_account"])
-        counts = minor > largest_minor and (to == payee or (is_pooled and _is_unproven(view, agent, now_ns, to)))
-        if counts and view.history.returned_minor(payment_id_of(transfer)) < minor:
-            largest_minor = min(minor, amount_minor)
-        if largest_minor == amount_minor:
+    earned_minor = [0] * len(deposits)
+    if not (scans := _scans(view, deposits, now_ns)):
+        return earned_minor
+    found = view.store.principals_from([*scans.values()], DEPOSITS_WALK_MAX)
+    untouched = view.history.never_reversed([earlier[0].payment_id for earlier in found if earlier])
+    for at, earlier in zip(scans, found, strict=True):
+        one = deposits[at]
+        largest_minor = one.amount_minor if earlier is None else _largest_minor(view, one, earlier, untouched, now_ns)
+        earned_minor[at] = largest_minor and one.tariff.commission_minor(one.kind, largest_minor)
+    return earned_minor
+
+
+def _scans(view: LedgerView, deposits: Sequence[Deposit], now_ns: int) -> dict[int, tuple[int, int, int]]:
+    """Return a scan (agent, account and start of the day), by the index of each deposit that needs one."""
+    tariffs, scans = {one.tariff.ledger: one.tariff for one in deposits}, {}
+    settings = {ledger: view.customer_settings[BY_NUMBER[ledger].letters]() for ledger in tariffs}
+    midnights_ns = {ledger: tariff.clock.midnight_ns(now_ns) for ledger, tariff in tariffs.items()}
+    credited_ns = view.store.columns[[one.payee for one in deposits], LAST_IN].tolist()
+    for at, one in enumerate(deposits):
+        since_ns = midnights_ns[one.tariff.ledger]
+        if settings[one.tariff.ledger].pool_deposit_commissions and _is_unproven(view, one.agent, now_ns, one.payee):
+            scans[at] = one.agent, one.agent, since_ns
+        elif credited_ns[at] >= since_ns:
+            scans[at] = one.agent, one.payee, since_ns
+    return scans
+
+
+def _largest_minor(
+    view: LedgerView, deposit: Deposit, earlier: Sequence[Principal], untouched: Set[int], now_ns: int
+) -> int:
+    """Return the largest earlier amount that counts, up to this deposit's. Only a pooled scan finds other payees."""
+    largest_minor = 0
+    for one in earlier:
+        counts = one.amount_minor > largest_minor and (
+            one.payee == deposit.payee or _is_unproven(view, deposit.agent, now_ns, one.payee)
+        )
+        if counts and (one.payment_id in untouched or view.history.returned_minor(one.payment_id) < one.amount_minor):
+            largest_minor = min(one.amount_minor, deposit.amount_minor)
+        if largest_minor == deposit.amount_minor:
             break
-    return tariff.commission_minor(kind, largest_minor) if largest_minor else 0
+    return largest_minor
 
 
 def _is_unproven(view: LedgerView, agent: int, now_ns: int, account: int) -> bool:
@@ -90,8 +123,8 @@ def _price(view: LedgerView, payment: StagedPayment, tariff: Tariff | None, now_
     if (fee := tariff.fee(kind, order.amount_minor, bearer)) is None:
         return PaymentStatus.AMOUNT_OUTSIDE_TARIFF
     if fee.commission_minor and order.terms.agent is Agent.PAYER:
-        deposit = order.payer_account, order.payee_account, order.amount_minor
-        earned_minor = earned_commission_minor(view, tariff, order.terms.kind, *deposit, now_ns)
+        deposit = Deposit(tariff, order.terms.kind, order.payer_account, order.payee_account, order.amount_minor)
+        (earned_minor,) = earned_commissions_minor(view, [deposit], now_ns)
         fee = fee._replace(commission_minor=max(fee.commission_minor - earned_minor, 0))
     payment.fee = fee
     if fee.commission_minor and not view.parties.system(order.ledger, "commissions"):
