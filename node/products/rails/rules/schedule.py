@@ -9,7 +9,7 @@ offered. The records decide what may happen, so losing the schedule at a leader 
 from __future__ import annotations
 
 import heapq
-from collections import Counter, OrderedDict, defaultdict
+from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Iterable
 from dataclasses import dataclass
 
@@ -54,8 +54,10 @@ class OutgoingSchedule:
         # When each pending payment became due, by partner and state, so that the metrics need not visit every entry.
         self.dues_ns = defaultdict[tuple[str, OutgoingState], dict[int, int]](dict)
         self._sends: defaultdict[str, OrderedDict[int, Entry]] = defaultdict(OrderedDict)
-        self._queries: defaultdict[str, list[tuple[int, int]]] = defaultdict(list)  # heaps of time and payment ID
-        self._waits: list[tuple[int, int]] = []  # a heap of the same
+        # A batch's queries share their time, so each partner has a heap of times, and each time has its payment IDs.
+        self._query_times_ns = defaultdict[str, list[int]](list)
+        self._queries: dict[tuple[str, int], deque[int]] = {}
+        self._waits: list[tuple[int, int]] = []  # a heap of time and payment ID
         self._by_reference: dict[tuple[str, str], Entry] = {}
         self._calls_back_until_ns: dict[str, int] = {}  # by partner
         self._early = OrderedDict[tuple[str, str], bool]()  # the unknown references that callbacks have named
@@ -119,10 +121,12 @@ class OutgoingSchedule:
             self._sends[one.partner].pop(one.payment_id, None)
 
     def lease_queries(self, partner: str, count: int, now_ns: int) -> list[Standing]:
-        heap, leased = self._queries.get(partner, []), list[Standing]()
-        while heap and heap[0][0] <= now_ns and len(leased) < count:
-            time_ns, number = heapq.heappop(heap)
-            entry = self.entries.get(number)
+        heap, leased = self._query_times_ns.get(partner, []), list[Standing]()
+        while heap and (time_ns := heap[0]) <= now_ns and len(leased) < count:
+            numbers = self._queries[partner, time_ns]
+            entry = self.entries.get(numbers.popleft())
+            if not numbers:
+                del self._queries[partner, heapq.heappop(heap)]
             if entry is not None and entry.query_time_ns == time_ns:  # Otherwise the item is outdated.
                 entry.query_time_ns = 0
                 if entry.needs_query:
@@ -174,7 +178,10 @@ class OutgoingSchedule:
     def _plan_query(self, entry: Entry, time_ns: int, *, is_leased: bool) -> None:
         payment = entry.standing.payment
         entry.query_time_ns, entry.is_leased = time_ns, is_leased
-        heapq.heappush(self._queries[payment.partner], (time_ns, payment.payment_id))
+        if (numbers := self._queries.get((payment.partner, time_ns))) is None:
+            numbers = self._queries[payment.partner, time_ns] = deque()
+            heapq.heappush(self._query_times_ns[payment.partner], time_ns)
+        numbers.append(payment.payment_id)
 
 
 def fill_claim(claim: pb.Claim, view: LedgerView, standing: Standing, action: pb.Action.ValueType) -> None:
