@@ -26,6 +26,8 @@ LEGS_MAX = 16  # in one payment; see records.leg_id
 VERDICT_LEG = 8  # the first leg number of a verdict's IDs; a second verdict finds them used
 _TRANSFER = struct.Struct("<QQQQqQQQQQIIHHI32s")  # the layout of records.TRANSFER
 _POSTED = struct.Struct("<16sQQq16x16sQ4xIHH4x32s")  # the same, with whole IDs and without a reservation's fields
+# Copying a hash object is cheaper than creating one.
+_HASH_8, _HASH_16 = hashlib.blake2b(digest_size=8), hashlib.blake2b(digest_size=16)
 
 
 class Parties(NamedTuple):  # a named tuple, because a frozen dataclass takes four times as long to create
@@ -58,7 +60,8 @@ class Leg(Struct, frozen=True, gc=False):
 def content_hash(kind: int, payer: str, payee: str, amount_minor: int, currency: str, reference: str) -> int:
     """Return a hash of a payment request, which distinguishes a retry from an ID reused for another payment."""
     parts = f"{int(kind)}\x1f{payer}\x1f{payee}\x1f{amount_minor}\x1f{currency}\x1f{reference}"
-    return int.from_bytes(hashlib.blake2b(parts.encode(), digest_size=8).digest(), "little")
+    (hashed := _HASH_8.copy()).update(parts.encode())
+    return int.from_bytes(hashed.digest(), "little")
 
 
 def pack_legs(
@@ -132,7 +135,8 @@ def derived_id(payment_id: int, purpose: str, number: int = 0) -> int:
     The same arguments give the same ID, so the ledger itself refuses a second such transfer.
     """
     content = f"{purpose}\x1f{payment_id:032x}\x1f{number}"
-    return int.from_bytes(hashlib.blake2b(content.encode(), digest_size=16).digest(), "big")
+    (hashed := _HASH_16.copy()).update(content.encode())
+    return int.from_bytes(hashed.digest(), "big")
 
 
 def funding_id(payment_id: int, leg: int) -> int:
@@ -143,9 +147,9 @@ def funding_id(payment_id: int, leg: int) -> int:
 def pack_funding(payment_id: int, legs: Sequence[Leg]) -> bytes:
     """Pack the posted legs that cover a payment's shortfall, as the beginning of the payment's chain."""
     group, packed = payment_id.to_bytes(16, "little"), b""
-    common = hashlib.blake2b(b"funding\x1f%032x\x1f" % payment_id, digest_size=16)  # the start of each `funding_id`
+    common = b"funding\x1f%032x\x1f" % payment_id  # the start of each `funding_id`
     for number, leg in enumerate(legs):
-        (own := common.copy()).update(b"%d" % number)
+        (own := _HASH_16.copy()).update(b"%b%d" % (common, number))
         packed += _POSTED.pack(
             own.digest()[::-1], leg.debit, leg.credit, leg.amount_minor, group, leg.reference, leg.ledger, leg.code,
             _LINKED, leg.narrative,

@@ -146,12 +146,11 @@ def _check_rows(view: LedgerView, batch: FastRows) -> npt.NDArray[np.bool_]:
 
 def _lend(view: LedgerView, batch: FastRows, ledger: int, numbers: list[int]) -> None:
     requests, shortfalls = [batch.requests[at] for at in numbers], []
-    for request, row, payer in zip(
-        requests, batch.rows[numbers].tolist(), batch.payers[numbers, : Column.FEATURES].tolist(), strict=True
-    ):
-        payment_id, has_minor = int.from_bytes(request.payment_id), available_minor(payer)
-        draw_minor = row[c.AMOUNT] + row[c.FEE] - has_minor
-        shortfalls.append(_Shortfall(payment_id, request.kind, row[c.PAYER], row[c.PAYEE], has_minor, draw_minor))
+    rows = batch.rows[:, [c.PAYER, c.PAYEE, c.AMOUNT, c.FEE]][numbers].tolist()
+    funds_minor = map(available_minor, batch.payers[numbers, : Column.FEATURES].tolist())
+    for request, (payer, payee, amount_minor, fee_minor), has_minor in zip(requests, rows, funds_minor, strict=True):
+        payment_id, draw_minor = int.from_bytes(request.payment_id), amount_minor + fee_minor - has_minor
+        shortfalls.append(_Shortfall(payment_id, request.kind, payer, payee, has_minor, draw_minor))
     for at, request, offer in zip(numbers, requests, _offers(view, ledger, shortfalls, batch.now_ns), strict=True):
         if offer and _is_agreed(
             offer, request.borrow_max_minor, request.borrow_fee_max_minor, request.borrow_daily_fee_max_minor,
