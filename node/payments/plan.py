@@ -26,7 +26,7 @@ LEGS_MAX = 16  # in one payment; see records.leg_id
 VERDICT_LEG = 8  # the first leg number of a verdict's IDs; a second verdict finds them used
 _TRANSFER = struct.Struct("<QQQQqQQQQQIIHHI32s")  # the layout of records.TRANSFER
 _POSTED = struct.Struct("<16sQQq16x16sQ4xIHH4x32s")  # the same, with whole IDs and without a reservation's fields
-# Copying a hash object is cheaper than creating one.
+# Copying a hash object is cheaper than creating one. Update only the copies.
 _HASH_8, _HASH_16 = hashlib.blake2b(digest_size=8), hashlib.blake2b(digest_size=16)
 
 

@@ -78,13 +78,13 @@ class Dials:
         states.prefetched_rows = dict(zip(accounts, rows, strict=True))
         heads = [row[_LAST_REFERENCE] if row[LAST_OUT] else 0 for row in rows]
         sends = list(map(_last_sends, store.payments_made(accounts, heads, DIAL_WALK_MAX)))
-        untouched = self._view.history.never_reversed([one.payment_id for some in sends for one in some or ()])
+        never_reversed = self._view.history.never_reversed([one.payment_id for some in sends for one in some or ()])
         # Each kind of look-up runs for the whole batch, which keeps its code in the processor's caches.
         numbers = {one.payee: parties.handle_of(one.payee, "msisdn") for some in sends for one in some or ()}
         names = {payee: parties.name_of(payee) for payee in numbers}
         are_listed = [
             some is not None
-            and all(self._is_listable(one, row[_LEDGER], numbers[one.payee], untouched) for one in some)
+            and all(self._is_listable(one, row[_LEDGER], numbers[one.payee], never_reversed) for one in some)
             for some, row in zip(sends, rows, strict=True)
         ]
         profiles, add_dial = [profile_of(states, phone, as_of_ns) for phone in found], response.dials.add
@@ -96,10 +96,12 @@ class Dials:
                     amount_minor=one.amount_minor, pay_time_ns=one.timestamp_ns,
                 )  # fmt: skip
 
-    def _is_listable(self, send: PaymentMade, ledger: int, number: str, untouched: set[int]) -> bool:
+    def _is_listable(self, send: PaymentMade, ledger: int, number: str, never_reversed: set[int]) -> bool:
         """Return False if the send was undone or the payee's number has changed hands."""
         store, parties = self._view.store, self._view.parties
-        if send.payment_id not in untouched or (send.was_reserved and store.pending_end(send.reference) in _UNDONE):
+        if send.payment_id not in never_reversed or (
+            send.was_reserved and store.pending_end(send.reference) in _UNDONE
+        ):
             return False
         return parties.account(ledger, "msisdn", number) == send.payee
 

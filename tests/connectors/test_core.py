@@ -21,7 +21,7 @@ from connectors.listeners import inbound_app, serving
 from connectors.metrics import Metrics
 from connectors.partner import Partner
 from connectors.provider_http import Answer, ProviderError, ProviderHttp, Request
-from kibubu_client.errors import NotAppliedError
+from kibubu_client.errors import NotAppliedError, UnknownOutcomeError
 from kibubu_shared.process.config import ConfigError
 from tests.connectors import certificates
 
@@ -130,6 +130,15 @@ async def test_incoming_payments_are_batched_up_to_a_limit(bench: Bench) -> None
     assert [one.receipt for one in results] == [str(number) for number in range(QUEUED_MAX)]
     assert isinstance(excess, NotAppliedError)
     assert {len(request.payments) for request in bench.requests} == {BATCH_MAX}
+
+
+async def test_a_batch_with_too_few_results_has_an_unknown_outcome() -> None:
+    async def call_leader(method, request):
+        return pb.ReceivePaymentsResponse(results=[pb.Received()])
+
+    link = LeaderLink("one", call_leader)
+    results = await asyncio.gather(link.receive(pb.Incoming()), link.receive(pb.Incoming()), return_exceptions=True)
+    assert [*map(type, results)] == [UnknownOutcomeError] * 2
 
 
 async def test_only_a_few_reads_reach_the_leader_at_once() -> None:

@@ -106,7 +106,7 @@ def principals_from(
 ) -> list[Principal] | None:
     """Return the principal legs from `payer` in an account's history, from this transfer back to `since_ns`.
 
-    Return None if that part of the history has more than `transfers_max` transfers.
+    The newest comes first. Return None if that part of the history has more than `transfers_max` transfers.
     """
     found: list[Principal] = []
     for _ in range(transfers_max + 1):

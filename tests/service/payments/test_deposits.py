@@ -15,7 +15,7 @@ from node.ledger.history import BrokenHistoryError
 from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind, TransferCode
 from node.service.payments.history import payment_id_of
-from node.service.payments.stages.pricing import DEPOSITS_WALK_MAX
+from node.service.payments.stages.pricing import DEPOSITS_WALK_MAX, Deposit, earned_commissions_minor
 from node.storage.books.payments_made import Principal
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import START_NS, OneNode, raw
@@ -108,14 +108,21 @@ async def test_no_piece_hides_behind_other_transfers(counter, transfers, earned_
     assert await counter.deposit(50_000) == earned_minor
 
 
-async def test_only_the_agents_own_deposits_are_read_in_full(counter):
+async def test_each_deposit_of_a_batch_is_priced_by_its_own_history(counter):
+    counter.leader.now_ns += 24 * HOUR_NS
     await counter.deposit(50_000)
-    for _ in range(20):
-        await counter.deposit(5_000, agent="20002")
-    store = counter.node.store
-    with patch.object(store, "transfer_at", wraps=store.transfer_at) as read:
-        assert await counter.deposit(100_000) == 100
-    assert not read.called
+    await counter.deposit(5_000, payee="0712000003")
+    await counter.deposit(100_000)
+    await counter.reverse(counter.last)
+    await counter.deposit(100_000, agent="20002", payee="0712000003")
+    view, now_ns, people = counter.leader.view, counter.leader.now_ns, counter.people
+    deposits = [
+        Deposit(view.tariffs.in_force(404, now_ns), PaymentKind.CASH_IN, people["agent"], people[name], 100_000)
+        for name in ("wanjiku", "otieno", "achieng")
+    ]
+    with patch.object(view.history, "returned_minor", wraps=view.history.returned_minor) as read:
+        assert earned_commissions_minor(view, deposits, now_ns) == [0, 800, 400]
+    assert read.call_count == 2  # Only the history with a reversal needs single look-ups.
 
 
 def test_scan_for_deposits_equals_the_full_history(node):
@@ -124,9 +131,11 @@ def test_scan_for_deposits_equals_the_full_history(node):
     for number in range(1, 41):
         end, code = chance.choice([0, TransferFlag.POST, TransferFlag.VOID]), chance.choice([1, TransferCode.PRINCIPAL])
         flags = TransferFlag.PENDING if end else 0
-        transfers = pack_transfer(number, *chance.sample(accounts, 2), 100, ledger=404, code=code, flags=flags)
+        usual = {"code": code, "group_id": chance.getrandbits(128)}
+        transfers = pack_transfer(number, *chance.sample(accounts, 2), 100 + number, ledger=404, flags=flags, **usual)
         if end:  # It does not name its accounts.
-            transfers += pack_transfer(100 + number, 0, 0, 0, ledger=0, code=code, flags=end, pending_id=number)
+            part_minor = chance.choice([0, 60]) if end is TransferFlag.POST else 0
+            transfers += pack_transfer(100 + number, 0, 0, part_minor, ledger=0, flags=end, pending_id=number, **usual)
         assert not node.write(encode_entry(START_NS + number * HOUR_NS, transfers=transfers)).replies["status"].any()
         if number == 20:
             store.checkpoint(wait=True)

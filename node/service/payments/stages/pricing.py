@@ -32,7 +32,9 @@ class Deposit(Struct, frozen=True, gc=False):
 
 
 def earned_commissions_minor(view: LedgerView, deposits: Sequence[Deposit], now_ns: int) -> list[int]:
-    """Return for each deposit what today's earlier ones have earned, which is deducted from its commission.
+    """Return for each deposit what today's applied deposits have earned, which is deducted from its commission.
+
+    The deposits of one call do not count against each other, so their agents must differ.
 
     A deposit made in pieces must earn no more than one deposit. Splitting would otherwise pay, because the customer is
     charged only once, on withdrawal. So all deposits by one agent to one account in a local day together earn the
@@ -50,17 +52,20 @@ def earned_commissions_minor(view: LedgerView, deposits: Sequence[Deposit], now_
     if not (scans := _scans(view, deposits, now_ns)):
         return earned_minor
     found = view.store.principals_from([*scans.values()], DEPOSITS_WALK_MAX)
-    untouched = view.history.never_reversed([earlier[0].payment_id for earlier in found if earlier])
+    # The newest deposit of a scan usually decides, so only those are looked up together.
+    known_unreversed = view.history.never_reversed([earlier[0].payment_id for earlier in found if earlier])
     for at, earlier in zip(scans, found, strict=True):
         one = deposits[at]
-        largest_minor = one.amount_minor if earlier is None else _largest_minor(view, one, earlier, untouched, now_ns)
-        earned_minor[at] = largest_minor and one.tariff.commission_minor(one.kind, largest_minor)
+        largest_minor = (
+            one.amount_minor if earlier is None else _largest_minor(view, one, earlier, known_unreversed, now_ns)
+        )
+        earned_minor[at] = one.tariff.commission_minor(one.kind, largest_minor) if largest_minor else 0
     return earned_minor
 
 
 def _scans(view: LedgerView, deposits: Sequence[Deposit], now_ns: int) -> dict[int, tuple[int, int, int]]:
     """Return a scan (agent, account and start of the day), by the index of each deposit that needs one."""
-    tariffs, scans = {one.tariff.ledger: one.tariff for one in deposits}, {}
+    tariffs, scans = {one.tariff.ledger: one.tariff for one in deposits}, {}  # One is in force for each ledger.
     settings = {ledger: view.customer_settings[BY_NUMBER[ledger].letters]() for ledger in tariffs}
     midnights_ns = {ledger: tariff.clock.midnight_ns(now_ns) for ledger, tariff in tariffs.items()}
     credited_ns = view.store.columns[[one.payee for one in deposits], LAST_IN].tolist()
@@ -74,7 +79,7 @@ def _scans(view: LedgerView, deposits: Sequence[Deposit], now_ns: int) -> dict[i
 
 
 def _largest_minor(
-    view: LedgerView, deposit: Deposit, earlier: Sequence[Principal], untouched: Set[int], now_ns: int
+    view: LedgerView, deposit: Deposit, earlier: Sequence[Principal], known_unreversed: Set[int], now_ns: int
 ) -> int:
     """Return the largest earlier amount that counts, up to this deposit's. Only a pooled scan finds other payees."""
     largest_minor = 0
@@ -82,7 +87,9 @@ def _largest_minor(
         counts = one.amount_minor > largest_minor and (
             one.payee == deposit.payee or _is_unproven(view, deposit.agent, now_ns, one.payee)
         )
-        if counts and (one.payment_id in untouched or view.history.returned_minor(one.payment_id) < one.amount_minor):
+        if counts and (
+            one.payment_id in known_unreversed or view.history.returned_minor(one.payment_id) < one.amount_minor
+        ):
             largest_minor = min(one.amount_minor, deposit.amount_minor)
         if largest_minor == deposit.amount_minor:
             break

@@ -78,6 +78,14 @@ async def test_longest_prefix_chooses_the_partner_and_partners_have_separate_que
     assert exchange.money() == (2 * PRICE_MINOR, 0)
 
 
+async def test_queries_that_are_due_together_are_each_claimed_once(exchange: Exchange) -> None:
+    for number in (1, 2, 3):
+        await exchange.buy(number)
+    await exchange.claim()
+    await exchange.wait(61)
+    assert [await exchange.claim(count=2) for _ in range(3)] == [[(1, QUERY), (2, QUERY)], [(3, QUERY)], []]
+
+
 @pytest.mark.parametrize("msisdn", ["0110000007", "+14155552671", "x"])
 async def test_number_without_route_is_refused_before_money_is_reserved(exchange: Exchange, msisdn: str) -> None:
     assert (await exchange.buy(1, msisdn)).status_name == "payee_not_found"
