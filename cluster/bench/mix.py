@@ -26,7 +26,7 @@ from cluster.bench.api.businesses import open_shops
 from cluster.bench.api.journeys import Journeys, checked_journeys
 from cluster.bench.load import Call, CallLoad, Payers
 from cluster.bench.measurement import CLIENT_DEADLINE_S, warm_up
-from cluster.bench.meters import Meter, cost, largest_memory, node_memory
+from cluster.bench.meters import FOLLOWERS, LEADER, Meter, cost, largest_memory, node_memory
 from cluster.bench.run import WrongBooksError, check_books
 from cluster.bench.workloads import WARM_UP_S
 from cluster.harness.customers import chunks, create_alike, customer, payment_request
@@ -38,7 +38,7 @@ from kibubu_client.proxies import open_cluster_url
 from kibubu_shared.admin.calls import Caller, operator_caller
 from kibubu_shared.admin.layout import API, CONNECTORS, REVIEW, SIMULATOR, SMS, Layout
 from kibubu_shared.admin.nodes import processes
-from kibubu_shared.admin.nodes.health import find_leader
+from kibubu_shared.admin.nodes.health import find_leader, node_status
 from kibubu_shared.admin.nodes.services import start_service
 from kibubu_shared.admin.progress import Say
 from kibubu_shared.admin.vocabulary import CODE_ISSUE, LEDGER_KES, AccountKind
@@ -287,7 +287,7 @@ def measure_mix(layout: Layout, plan: MixPlan, say: Say) -> MixResult:
 
 
 async def _measure(layout: Layout, caller: Caller, plan: MixPlan, pay: Call, say: Say) -> MixResult:
-    load, meter = CallLoad(pay, CALLERS, plan.per_second), _meter(layout, caller)
+    load, term, meter = CallLoad(pay, CALLERS, plan.per_second), _term(layout, caller), _meter(layout, caller)
     await warm_up(load, WARM_UP_S)
     await drain(layout)
     before = meter.read()
@@ -298,10 +298,17 @@ async def _measure(layout: Layout, caller: Caller, plan: MixPlan, pay: Call, say
     ended_s, left = time.monotonic(), await drain(layout)
     paid, drained_s = tally.latencies.total - tally.others.total() - left.in_review, time.monotonic()
     cpu_s = {} if plan.kills or not paid else cost(before, meter.read()).cpu_s
+    if cpu_s and _term(layout, caller) != term:
+        say("there was an election during the run, so the nodes' CPU time is not divided by role")
+        cpu_s["nodes"] = cpu_s.pop(LEADER) + cpu_s.pop(FOLLOWERS)
     return MixResult(
         paid, paid / (drained_s - before.at_s), drained_s - ended_s,
         {role: spent_s * 1e6 / paid for role, spent_s in cpu_s.items()}, left.in_review, dict(tally.others),
     )  # fmt: skip
+
+
+def _term(layout: Layout, caller: Caller) -> int:
+    return max((status.term for one in layout.api_addresses if (status := node_status(caller, one))), default=0)
 
 
 def _meter(layout: Layout, caller: Caller) -> Meter:

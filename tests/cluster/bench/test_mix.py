@@ -1,5 +1,7 @@
 """`kibubu bench --mix` on real processes."""
 
+from unittest.mock import Mock
+
 import pytest
 from click.testing import CliRunner
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_BUY_AIRTIME
@@ -15,11 +17,17 @@ from kibubu_shared.admin.layout import Layout
 @pytest.mark.cluster
 @pytest.mark.long
 @pytest.mark.timeout(600)
-def test_every_kind_is_paid_and_every_process_is_measured(tmp_path):
+@pytest.mark.parametrize(("terms", "node_roles"), [((1, 1), {"leader", "followers"}), ((1, 2), {"nodes"})])
+def test_every_kind_is_paid_and_every_process_is_measured(tmp_path, monkeypatch, terms, node_roles):
+    read_term = mix._term
+    monkeypatch.setattr(mix, "_term", Mock(side_effect=terms))
     with temporary_cluster(Layout(home=tmp_path, port_base=7_100), "bench", print, every_process=True) as layout:
         result = measure_mix(layout, MixPlan(seconds=3, customers=1_000, per_second=100), print)
+        with mix.operator_caller(layout, deadline_s=60) as caller:
+            assert read_term(layout, caller) > 0
+    assert result.cpu_us_by_role.keys() & {"leader", "followers", "nodes"} == node_roles
     assert (result.paid > 100, result.others, result.in_review) == (True, {}, 0)
-    assert all(result.cpu_us_by_role[role] for role in ("leader", "followers", "sms", "console", "api", "connector"))
+    assert all(result.cpu_us_by_role[role] for role in (*node_roles, "sms", "console", "api", "connector"))
 
 
 @pytest.mark.cluster
