@@ -154,3 +154,18 @@ async def test_payment_stays_within_its_entries_records_and_calls(tmp_path, kind
     spent = len(entries), len(commands), len(on_leader) / COUNT, len(on_follower) / COUNT
     assert all(one <= most for one, most in zip(spent, BUDGETS[kind], strict=True)), (kind, spent)
     assert sum(len(one.put_documents.keys) or 1 for one in commands) <= RECORDS_MAX
+
+
+async def test_the_feed_builds_refusals_within_the_budget_of_accepted_payments(tmp_path):
+    platform = Platform(tmp_path)
+    bank, payments = platform.bank, [await platform.prepare("airtime") for _ in range(COUNT)]
+    platform.engine.routes.backlogs[terms.partner_account(bank.store, "KES", "alpha")] = terms.BACKLOG_MAX_DEFAULT
+    first = bank.store.applied_position + 1
+    await bank.call("MakePayments", payments=[{"payment": one, "pin": PIN} for one in payments])
+    read = partial(bank.feed.read, first, 0, bank.store.applied_position, payments=True, notices=True)
+    with counting() as calls:
+        pages = read(transfers=False, in_columns=True), read(transfers=True, brief=True, all_brief=True)
+    bank.close()
+    for page in pages:
+        assert [one.payment.outcome.status_name for one in page.events] == ["provider_refused"] * COUNT
+    assert len(calls) / COUNT <= BUDGETS["airtime"][-1]

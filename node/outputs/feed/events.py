@@ -36,6 +36,7 @@ from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.replies import stored_payment
 from node.storage.books.selections import OFFSET_MASK, Payments
 
+REFUSALS_TOGETHER_MIN = 8  # Fewer are cheaper to build one by one.
 _CHANGES = frozenset({"set_name", "set_flags", "change_flags", "add_handle"})
 
 
@@ -189,8 +190,8 @@ class _PageBuilder:
 
     def _build_payments(self, payments: Payments) -> None:
         is_left = vectorised_events.are_ordinary_payments(self._store, payments)
-        for reference in payments.references[~is_left].tolist():
-            self._add(self._single.payment(self._opened[reference >> OFFSET_BITS], reference & OFFSET_MASK))
+        if not is_left.all():
+            self._build_others(payments.only(~is_left))
         if self._in_columns or (self._brief and not self._all_brief):
             is_plain = is_left & vectorised_events.are_plain_payments(payments.records)
             is_left &= ~is_plain
@@ -199,6 +200,18 @@ class _PageBuilder:
             elif is_plain.any():
                 self._page.content.plain.CopyFrom(PaymentColumns(self._view, payments.only(is_plain)).plain())
         self._add_payments(payments, is_left, brief=False)
+
+    def _build_others(self, payments: Payments) -> None:
+        """Build refusals together, so that an overload does not also slow the feed, and the rest one by one."""
+        references = payments.references
+        if len(references) >= REFUSALS_TOGETHER_MIN:
+            is_refusal = vectorised_events.are_ordinary_refusals(self._store, payments)
+            if is_refusal.sum() >= REFUSALS_TOGETHER_MIN:
+                refused, references = payments.only(is_refusal), references[~is_refusal]
+                places = _places(refused.references, refused.references & OFFSET_MASK, refused.times_ns)
+                self._add_all(places | {"payment": PaymentColumns(self._view, refused).refused()})
+        for reference in references.tolist():
+            self._add(self._single.payment(self._opened[reference >> OFFSET_BITS], reference & OFFSET_MASK))
 
     def _add_payments(self, payments: Payments, is_wanted: Records, *, brief: bool) -> None:
         if is_wanted.any():

@@ -1,7 +1,8 @@
 """Builds the feed events of a page's ordinary payments and transfers, with vectorised code.
 
 An ordinary payment is in one currency, has no wait, and was paid at once or reserved for a partner or a stop window.
-Its event must equal what single_events.py builds record by record, and a test compares the two for every payment kind.
+An ordinary refusal has no legs, and needs nothing but its record. Each event must equal what single_events.py builds
+record by record, and a test compares the two for every payment kind.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from node.outputs.feed.shards import table_of
 from node.payments.kinds import KINDS, Agent, Signer, terms_of
 from node.payments.pin_kernels import PIN_TRIES_MAX
 from node.payments.prices import TAX_MARK
+from node.payments.status_categories import gsma_error
 from node.service.accounts.sub_accounts import OWN_MOVE
 from node.service.operations.stored import OPERATION
 from node.service.payments import waits
@@ -31,6 +33,7 @@ from node.service.payments.extensions import ORIGINAL_FINDERS
 from node.service.payments.history import CUT_BYTES_MIN
 from node.service.payments.named_taxes import TAX_FIELDS, packed_taxes
 from node.service.payments.stages.outcome import STATUS_NAMES, model_name
+from node.service.payments.stored import EXPLAINED_STATUSES
 from node.service.payments.view import LedgerView
 from node.service.rpc.columns import Columns
 from node.storage.books.ledger_store import LedgerStore
@@ -49,6 +52,7 @@ _IS_PLAIN_KIND = table_of(
 _IS_ORDINARY_STATUS = table_of(
     (PaymentStatus.OK, PaymentStatus.PROVIDER_HAS_NOT_ANSWERED, PaymentStatus.MAY_STILL_BE_STOPPED)
 )
+_IS_ORDINARY_REFUSAL = table_of(one for one in PaymentStatus if all(gsma_error(one)) and one not in EXPLAINED_STATUSES)
 _PAYEE_MAY_PAY = table_of((PaymentKind.PAY_BILL, PaymentKind.PAY_TILL, PaymentKind.PAY_REQUEST))
 _HAS_AN_AGENT = table_of(kind for kind, terms in KINDS.items() if terms.agent is not Agent.NEITHER)
 _NOBODY, _MSISDN = Profile("", ()), ("msisdn",)
@@ -115,12 +119,25 @@ def _fill_ends(store: LedgerStore, transfers: Transfers) -> None:
 def are_ordinary_payments(store: LedgerStore, payments: Payments) -> Records:
     records = payments.records
     is_odd = ~are_ordinary_transfers(payments.outcomes) | (payments.legs["flags"] & (layout.POST | layout.VOID) != 0)
-    mask: Records = _IS_ORDINARY_KIND[records["kind"]] & _IS_ORDINARY_STATUS[records["status"]]
-    mask &= (records["legs"] > 0) & (records["amount_minor"] > 0) & (records["answer"] == 0)
+    is_odd |= payments.legs["reference"] >> 32 == waits.MARK
+    mask: Records = _IS_ORDINARY_STATUS[records["status"]] & (records["legs"] > 0) & _are_ordinary(store, payments)
+    mask[payments.owners[is_odd]] = False
+    return mask
+
+
+def are_ordinary_refusals(store: LedgerStore, payments: Payments) -> Records:
+    records = payments.records
+    mask: Records = _IS_ORDINARY_REFUSAL[records["status"]] & (records["legs"] == 0) & _are_ordinary(store, payments)
+    mask &= np.isin(records["ledger"], [*BY_NUMBER]) & ~np.isin(records["kind"], [*ORIGINAL_FINDERS])
+    return mask
+
+
+def _are_ordinary(store: LedgerStore, payments: Payments) -> Records:
+    """Check the conditions that accepted and refused payments share."""
+    records = payments.records
+    mask: Records = _IS_ORDINARY_KIND[records["kind"]] & (records["amount_minor"] > 0) & (records["answer"] == 0)
     mask &= np.char.str_len(records["reference"].view("S20")) < CUT_BYTES_MIN
     mask &= payments.references == store.payment_references([*map(int.from_bytes, ids_of(records))])
-    is_odd |= payments.legs["reference"] >> 32 == waits.MARK
-    mask[payments.owners[is_odd]] = False
     return mask
 
 
@@ -131,7 +148,7 @@ def are_plain_payments(records: Records) -> Records:
 
 
 class PaymentColumns:
-    """The fields of ordinary payments' events, each for all payments at once."""
+    """The fields of the events of ordinary payments or refusals, each for all payments at once."""
 
     def __init__(self, view: LedgerView, payments: Payments) -> None:
         self._view, self._payments, self._records = view, payments, payments.records
@@ -197,6 +214,15 @@ class PaymentColumns:
             "payee_balance_minor": payees[0], "payee_available_minor": payees[1], "payee_amount_minor": got_minor,
             "payee_currency": np.where(got_minor, self._currencies, "").tolist(),
         }  # fmt: skip
+
+    def refused(self) -> dict[str, Any]:
+        """Return all columns of ordinary refusals."""
+        event = self.full(self._payments.outcomes)
+        for name in ("receipt", "stop_until_ns", "payee_fee_minor"):
+            del event["outcome"][name]
+        categories, codes = zip(*map(gsma_error, self._records["status"].tolist()), strict=True)
+        event["outcome"] |= {"gsma_category": [*categories], "gsma_code": [*codes]}
+        return event | {"state": np.full(len(codes), feed_pb2.PAYMENT_STATE_REFUSED)}
 
     def plain(self) -> feed_pb2.PlainPayments:
         records, outcomes = self._records, self._payments.outcomes
@@ -283,6 +309,8 @@ class PaymentColumns:
     def _balances(self, accounts: Records, outcomes: Int64s) -> Int64s:
         """Return two rows: each account's balance and available amount after its last leg in its payment."""
         legs, owners = self._payments.legs, self._payments.owners
+        if not len(legs):
+            return np.zeros((2, len(accounts)), np.int64)
         is_credit = legs["credit_account"] == accounts[owners]
         own = (is_credit | (legs["debit_account"] == accounts[owners])).nonzero()[0]
         last = np.full(len(accounts), -1)

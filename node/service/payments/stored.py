@@ -35,7 +35,7 @@ from node.service.payments.stages.outcome import (
     refusal,
 )
 from node.service.payments.stops import PaymentStops
-from node.service.payments.usage import add_limit
+from node.service.payments.usage import LIMITS, add_limit
 from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import StoredPayment
 
@@ -51,6 +51,8 @@ _SOMEBODY_WAS_PAID = {  # The kind of the payment that came first, or None if it
     PaymentStatus.VOUCHER_ALREADY_REDEEMED: None,
     PaymentStatus.REQUEST_ALREADY_PAID: PaymentKind.PAY_REQUEST,
 }
+# The statuses that `outcome_in` corrects or adds details to. The feed builds other refusals without it.
+EXPLAINED_STATUSES = frozenset({RECORDED_AS, PaymentStatus.PAYMENT_CHALLENGED, *_SOMEBODY_WAS_PAID, *LIMITS})
 _WENT_BACK = frozenset({Status.PENDING_TRANSFER_ALREADY_VOIDED, Status.PENDING_TRANSFER_EXPIRED})
 WITH_PAYEE_FEE = frozenset({PaymentKind.PAY_BILL, PaymentKind.PAY_TILL, PaymentKind.PAY_REQUEST})
 _VOID = int(TransferFlag.VOID)

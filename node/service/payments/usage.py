@@ -11,7 +11,7 @@ from node.ledger import usage
 from node.ledger.statuses import PaymentStatus
 from node.ledger.tiers import Tiers
 
-_LIMITS = {
+LIMITS = {
     int(PaymentStatus.AMOUNT_UNDER_TIER_MINIMUM): usage.MINIMUM,
     int(PaymentStatus.AMOUNT_OVER_TIER_MAXIMUM): usage.MAXIMUM,
     int(PaymentStatus.DAY_LIMIT_EXCEEDED): usage.DAY,
@@ -50,7 +50,7 @@ def add_limit(
     response: payments_pb2.Outcome | payments_pb2.QuotePaymentResponse, row: Any, tiers: Tiers, now_ns: int
 ) -> None:
     """If a KYC limit of the payer (`row`) refused the payment, add that limit and what is left for today."""
-    limit = _LIMITS.get(response.status)
+    limit = LIMITS.get(response.status)
     if limit is None or (used := usage_of(row, tiers, now_ns)) is None:
         return
     if used.left_today_minor >= 0:

@@ -88,6 +88,33 @@ async def test_by_column_each_event_is_what_it_is_record_by_record(town: Town, m
     }  # fmt: skip
 
 
+async def test_refusals_built_together_equal_those_built_singly(town, monkeypatch):  # noqa: F811
+    await pay_in_every_way(town)
+    statuses, refused = set(), vectorised_events.PaymentColumns.refused
+
+    def noting(self):
+        statuses.update((event := refused(self))["outcome"]["status_name"])
+        return event
+
+    def read(together_min, wanted):
+        monkeypatch.setattr("node.outputs.feed.events.REFUSALS_TOGETHER_MIN", together_min)
+        return [page.content for page in pages_of(town, **wanted)]
+
+    payer, payee = town.parties([CUSTOMER, CUSTOMER], shillings=1_500)
+    send = {**signed_by(payer), "kind": PaymentKind.SEND_MONEY, "payee": payee.phone, "amount_minor": 20_000}
+    for change in (
+        {}, {"refuse_repeat": True}, {"pin": "9173"}, {"amount_minor": 150_000}, {"amount_minor": 2**62},
+        {"amount_minor": -1}, {"quoted_fee_minor": 0}, {"payee": payer.phone}, {"reference": "a\0b"},
+        {"kind": PaymentKind.PAY_TILL, "payee": "1"}, {"kind": PaymentKind.BUY_AIRTIME, "payee": "é" * 5},
+    ):  # fmt: skip
+        await town.leader().pay(town.new_id(), **send | change)
+    monkeypatch.setattr(vectorised_events.PaymentColumns, "refused", noting)
+    for wanted in ({}, {"brief": True}, {"all_brief": True}, {"in_columns": True, "shard": Shard(1, 2)}):
+        for together, singly in zip(read(1, wanted), read(PAGE + 1, wanted), strict=True):
+            assert together == singly
+    assert statuses >= {"insufficient_funds", "payee_not_found", "pin_wrong", "refused_by_fraud_check"}
+
+
 def sent_by(town: Town, index: int, count: int, style: Style) -> list[Sms]:  # noqa: F811
     """As the outbox of this shard reads the feed."""
     source, texts = Source(None, WORDS_OF, style, ShardAssignment(index, count)), []
