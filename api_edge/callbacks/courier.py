@@ -17,12 +17,13 @@ from typing import Any
 from kibubu.business.v1.callbacks_pb2 import Attempt, Event, Parcel, Report, Verdict
 from prometheus_client import CollectorRegistry, Counter
 
-from api_edge.callbacks.sender import Answer, Sender
+from api_edge.callbacks.sender import Sender
 from api_edge.dialect_interface import Dialect
 from api_edge.refusals import RefusedError
 from api_edge.request import Edge
 from kibubu_client.callbacks import CallbackCalls
 from kibubu_client.errors import KibubuError
+from kibubu_shared.process.http_connections import Answer
 from kibubu_shared.process.tasks import cancel_all
 
 _log = logging.getLogger("kibubu.api")

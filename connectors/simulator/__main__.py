@@ -83,7 +83,8 @@ async def serve(file: SimulatorFile, secret: str) -> None:
 
     async def post_callback(provider: str, body: bytes) -> None:
         try:
-            await (post_as_bank(body) if provider == BANK else http.call(Request("POST", url / provider, {}, body)))
+            request = Request("POST", url / provider, {"Content-Type": "application/json"}, body)
+            await (post_as_bank(body) if provider == BANK else http.call(request))
         except ProviderError as error:
             _log.info("a callback was lost: %s", error)
 

@@ -23,9 +23,9 @@ def open_session(
     return aiohttp.ClientSession(
         headers=headers,
         timeout=aiohttp.ClientTimeout(sock_connect=timeout_s, sock_read=timeout_s),
-        connector=aiohttp.TCPConnector(limit=connections, keepalive_timeout=_IDLE_S, ssl=tls or _shared_context()),
+        connector=aiohttp.TCPConnector(limit=connections, keepalive_timeout=_IDLE_S, ssl=tls or shared_context()),
         cookie_jar=aiohttp.DummyCookieJar(),
-        proxy=_proxy_for(url) if follows_proxy else None,
+        proxy=proxy_for(url) if follows_proxy else None,
     )
 
 
@@ -38,12 +38,12 @@ def tls_context() -> ssl.SSLContext:
 
 
 @cache
-def _shared_context() -> ssl.SSLContext:
+def shared_context() -> ssl.SSLContext:
     """Return the context of all pools that have none of their own. Reading the certificate authorities is slow."""
     return tls_context()
 
 
-def _proxy_for(url: URL) -> str | None:
+def proxy_for(url: URL) -> str | None:
     """Return the environment's proxy.
 
     It is looked up once, because aiohttp would do so in a thread for each message.

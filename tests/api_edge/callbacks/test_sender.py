@@ -14,7 +14,8 @@ from typing import Any
 import pytest
 
 from api_edge.callback_addresses import NOT_PUBLIC, AddressRules
-from api_edge.callbacks.sender import ANSWER_BYTES_MAX, BROKEN, RECEIVED_BYTES_MAX, Answer, Sender
+from api_edge.callbacks.sender import ANSWER_BYTES_MAX, Sender
+from kibubu_shared.process.http_connections import BROKEN, OVERHEAD_BYTES_MAX, Answer
 from tests.api_edge.test_callback_addresses import DEVELOPMENT, NOT_PUBLIC_IPS, PRODUCTION
 from tests.consensus.certs import Authority
 
@@ -159,7 +160,7 @@ async def test_a_request_is_sent_again_if_its_idle_connection_was_closed() -> No
 
 
 async def test_an_idle_connection_expires(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("api_edge.callbacks.sender.IDLE_CONNECTION_S", 0)
+    monkeypatch.setattr("kibubu_shared.process.http_connections.IDLE_CONNECTION_S", 0)
     async with network_of(KEPT_OPEN) as network:
         assert (await network.send(times=2), len(network.sockets)) == (Answer(200, b"ok"), 2)
 
@@ -173,7 +174,7 @@ async def test_a_body_may_end_with_the_connection_unless_its_length_was_stated()
 
 
 async def test_endless_headers_are_cut() -> None:
-    async with network_of(b"HTTP/1.1 200 OK\r\nPadding: " + b"x" * RECEIVED_BYTES_MAX) as network:
+    async with network_of(b"HTTP/1.1 200 OK\r\nPadding: " + b"x" * OVERHEAD_BYTES_MAX) as network:
         assert await network.send() == Answer(error=BROKEN)
 
 
