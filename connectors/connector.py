@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import secrets
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
@@ -103,6 +104,7 @@ class Connector:
         capacities = [partner.capacity(self._share_of(name)) for name, partner in self.partners.items()]
         running = {(name, action) for name, action in rooms if self.partners[name].in_flight[action]}
         request = pb.ClaimPaymentsRequest(capacities=capacities, reports=self._unreported[:BATCH_MAX])
+        request.claim_id = secrets.token_bytes(16)  # The call's retries share it, and only one response comes back.
         self._is_claiming, self._reports_with_claims, start_s = True, False, self._clock()
         try:
             response = await self._call_leader("ClaimPayments", request)

@@ -281,7 +281,7 @@ def measure_mix(layout: Layout, plan: MixPlan, say: Say) -> MixResult:
         sent, bought = provider_requests(layout) - sent_before, customers.airtime_purchases
         say(comparison := f"the provider received {sent:,} orders for {bought:,} airtime purchases")
         if sent != bought:
-            raise WrongBooksError(f"{comparison}; a purchase was lost or doubled")
+            raise WrongBooksError(f"{comparison}, and {result.in_review:,} are in review; each must be sent once")
         check_books(layout, caller, say)
     return result
 

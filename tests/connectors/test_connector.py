@@ -242,6 +242,23 @@ async def test_a_failed_report_loses_neither_its_outcomes_nor_the_claims(rig: Ri
     assert [await rig.state(1), await rig.state(2)] == [pb.STATE_ACCEPTED] * 2
 
 
+async def test_payments_are_sent_once_if_the_leader_dies_before_it_answers_their_claim(rig):
+    async def retried(method, who, **fields):
+        await call(method, who, **fields)
+        rig.exchange.new_leader()
+        return await call(method, who, **fields)
+
+    call = rig.exchange.call
+    await rig.buy(AFRICAS_TALKING, 1)
+    with patch.object(rig.exchange, "call", retried), patch.object(rig.connector, "_start") as start:
+        await rig.connector.claim()
+        await rig.connector.claim()  # The send has not been reported yet.
+    start.assert_called_once()
+    await start.call_args.args[0]
+    await rig.connector.report()
+    assert await rig.state(1) == pb.STATE_ACCEPTED
+
+
 async def test_a_backlog_is_sent_and_reported_through_a_leader_of_release_0_3_0(rig: Rig) -> None:
     async def older(method: str, who: str, **fields: object) -> object:
         if method != "ClaimPayments":

@@ -19,6 +19,7 @@ from typing import TypeVar
 
 from kibubu.raft.v1 import raft_pb2
 from kibubu.rails.v1 import rails_pb2 as pb
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from node.ledger.columns import AccountFlag, Column
@@ -27,7 +28,7 @@ from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
 from node.products.rails.records import outgoing
 from node.products.rails.records.outgoing import FOLLOW_UP, PROGRESS, Outgoing, OutgoingState, Standing
 from node.products.rails.rules import booking, books, settling, waiting
-from node.products.rails.rules.schedule import OutgoingSchedule
+from node.products.rails.rules.schedule import LEASE_NS, OutgoingSchedule
 from node.products.rails.terms import partner_account, routes_of
 from node.service import sources
 from node.service.accounts import status
@@ -56,6 +57,7 @@ _FROZEN, _FLAGS = int(AccountFlag.FROZEN), int(Column.FLAGS)
 _PROPOSAL_MARK, _REPORT_MARK = PROPOSAL.wire_name, waiting.REPORTED.encode()
 _OPEN_OUTCOMES = (pb.OUTCOME_UNKNOWN, pb.OUTCOME_ACCEPTED)
 T = TypeVar("T")
+_Claimed = tuple[list[Standing], list[Standing]]  # to send, and to query
 _Pending = Reserved | int  # a payment as the log shows it, or its ID
 
 
@@ -85,6 +87,7 @@ class OutgoingEngine:
         self._job = parts.view.cached(Jobs)[JOB]
         self._unread: list[_Pending] = []  # the payments that are set aside
         self._retry_at, self._reconciled = 0.0, set[tuple[int, str, str]]()
+        self._claims: dict[str, asyncio.Task[_Claimed]] = {}  # those that are running, by ID
         self._following = asyncio.Lock()
         self._term = 0  # the term for which the schedule was built
         self._has_read_follow_ups = False
@@ -248,21 +251,38 @@ class OutgoingEngine:
 
     # --- the connectors' calls ----------------------------------------------------------------------------------------
 
-    async def claim(self, capacities: Sequence[pb.Capacity]) -> tuple[list[Standing], list[Standing]]:
+    async def claim(self, capacities: Sequence[pb.Capacity], claim_id: str = "") -> _Claimed:
         """Return the payments to send and those to query. Raises a ServiceError.
 
-        A payment is returned for sending only if this very call wrote its intent to send, and no freeze or block
-        precedes that intent in the log. A payment that is stopped in this way fails, and is refunded.
+        A retry waits for an attempt with the same ID that is still running, and gets its result.
+        """
+        if not claim_id:
+            return await self._claim(capacities, "")
+        if (task := self._claims.get(claim_id)) is None or task.done():
+            task = self._claims[claim_id] = asyncio.create_task(self._claim(capacities, claim_id))
+            task.add_done_callback(lambda _: self._claims.pop(claim_id, None))
+        return await _shielded(task)
+
+    async def _claim(self, capacities: Sequence[pb.Capacity], claim_id: str) -> _Claimed:
+        """Return a payment for sending only if this call wrote or renewed its intent, and no freeze or block precedes
+        that in the log. A stopped payment is refunded, unless another attempt may have returned it.
         """
         await self.catch_up()
+        if claim_id and not self._admission.ready_term:  # An empty response would end the connector's retries.
+            raise self._admission.not_leader()
         senders = () if self._job.is_paused() else capacities
         if self._store.generation.position:
             senders = [one for one in senders if not self._awaits_statement(one.partner)]
+        if claim_id and (repeated := await self._claim_again(senders, claim_id)):
+            return repeated, []
         unsent = [one for each in senders for one in self.schedule.take_sends(each.partner, each.sends_max)]
-        sends = await self._intend_or_set_aside(unsent)
+        sends = await self._intend_or_set_aside(unsent, claim_id)
+        versions = {one.payment.key: one.version for one in sends}
 
         def withdraw(transaction: Transaction, payment: Outgoing) -> None:
-            if not (progress := transaction.read_or_empty(PROGRESS, payment.key)).is_final:
+            progress = transaction.read_or_empty(PROGRESS, payment.key)
+            # A newer version means that a retry may have returned the payment.
+            if transaction.version(PROGRESS, payment.key) == versions[payment.key]:
                 transaction.put(PROGRESS, payment.key, _stopped(progress))
 
         # A freeze that was on its way into the log has been applied by now.
@@ -274,13 +294,34 @@ class OutgoingEngine:
         queries = [one for c in capacities for one in self.schedule.lease_queries(c.partner, c.queries_max, now_ns)]
         return sends, queries
 
-    async def _intend_or_set_aside(self, unsent: Sequence[Standing]) -> list[Standing]:
+    async def _claim_again(self, senders: Sequence[pb.Capacity], claim_id: str) -> list[Standing]:
+        """Return the sends of an earlier attempt whose response was lost, for example because its leader died.
+
+        Their intents are written again, so that the earlier attempt can no longer withdraw them. Stopped payments are
+        left out but not refunded, because this call may be a late copy of one that the connector has acted on.
+        """
+        if not (lost := self.schedule.claimed_by({one.partner for one in senders}, claim_id)[:BATCH_MAX]):
+            return []
+        stopped = self._stopped_among(lost)
+
+        def renew(transaction: Transaction, payment: Outgoing) -> None:
+            progress = (standing := self._read(transaction, payment)).progress
+            is_leased = transaction.now_ns < progress.send_time_ns + LEASE_NS
+            if is_leased and standing.is_reserved and progress.state is OutgoingState.SENDING:
+                transaction.put(PROGRESS, payment.key, progress)
+
+        written, _ = await self._write(_CONNECTOR, [one for one in lost if one.payment_id not in stopped], renew)
+        written -= self._stopped_among(lost).keys()
+        renewed = [self._standing(one) for one in lost if one.payment_id in written]
+        return [one for one in renewed if one.progress.state is OutgoingState.SENDING]
+
+    async def _intend_or_set_aside(self, unsent: Sequence[Standing], claim_id: str) -> list[Standing]:
         """Call `_intend`. After an unexpected error, try each payment alone and set aside those that fail.
 
-        A second attempt cannot send a payment twice, because the ledger accepts only one intent.
+        This cannot send a payment twice, because `_intend` never replaces an intent.
         """
         try:
-            return await self._intend(unsent)
+            return await self._intend(unsent, claim_id)
         except ServiceError:  # The failed write has returned the unsent payments to the queue.
             raise
         except Exception as error:
@@ -293,7 +334,7 @@ class OutgoingEngine:
         async def alone(one: Standing) -> list[Standing]:
             try:
                 with suppress(ServiceError):  # Raising it would lose the claims of the other payments.
-                    return await self._intend([one])
+                    return await self._intend([one], claim_id)
             except Exception as error:
                 self.schedule.take_again([one.payment])
                 self._set_aside(one.payment.payment_id, error)
@@ -301,13 +342,14 @@ class OutgoingEngine:
 
         return [one for sends in await _shielded(asyncio.gather(*map(alone, unsent))) for one in sends]
 
-    async def _intend(self, unsent: Sequence[Standing]) -> list[Standing]:
+    async def _intend(self, unsent: Sequence[Standing], claim_id: str) -> list[Standing]:
         """Write the intents to send, and return the payments for which the ledger accepted one."""
         store, now_ns, payments = self._store, self._view.time_ns(), [one.payment for one in unsent]
         intended, stopped, restore = list[Standing](), self._stopped_among(payments), store.generation.position
 
         def sending(one: Standing) -> Standing:
-            return outgoing.advanced(one, replace(one.progress, state=OutgoingState.SENDING, send_time_ns=now_ns))
+            intent = replace(one.progress, state=OutgoingState.SENDING, send_time_ns=now_ns, claim_id=claim_id or UNSET)
+            return outgoing.advanced(one, intent)
 
         def intend(transaction: Transaction, payment: Outgoing) -> None:
             if not (standing := self._read(transaction, payment)).may_be_sent:

@@ -21,7 +21,7 @@ from math import ceil
 from operator import itemgetter
 
 from kibubu.rails.v1 import rails_pb2 as pb
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from kibubu_client.currencies import BY_NUMBER
@@ -74,6 +74,7 @@ class Progress(JsonRecord, frozen=True, kw_only=True):
     discount_minor: int = 0
     tokens: tuple[str, ...] = ()  # rules/booking.py hands them to the payer
     units: str = ""
+    claim_id: str | UnsetType = UNSET  # of the call that wrote the intent; a report of a new state drops it
 
     @property
     def is_final(self) -> bool:
@@ -283,6 +284,7 @@ def after_report(payment: Outgoing, progress: Progress, report: pb.Report) -> Pr
     return replace(
         progress,
         state=state,
+        claim_id=progress.claim_id if state is progress.state else UNSET,
         provider_reference=progress.provider_reference or provider_reference_of(report.provider_reference),
         detail=printable(report.detail, DETAIL_LENGTH_MAX) if takes_detail or is_incomplete else progress.detail,
         memo=progress.memo or (report.memo and printable(report.memo, PROVIDER_REFERENCE_LENGTH_MAX)),

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from itertools import groupby
 
 from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
@@ -87,7 +88,8 @@ def described(view: LedgerView, standing: Standing) -> pb.OutgoingPayment:
 def changes_of(store: LedgerStore, standing: Standing) -> list[pb.Change]:
     key, final = standing.payment.key, outgoing.PUBLIC_STATES[standing.progress.state]
     changes = [pb.Change(time_ns=standing.payment.create_time_ns, state=pb.STATE_RESERVED)]
-    for step in reversed(PROGRESS.versions(store, key)):
+    # A renewed intent must not look like a second send.
+    for _, (step, *_) in groupby(reversed(PROGRESS.versions(store, key)), lambda one: (one.value, one.author)):
         state = outgoing.PUBLIC_STATES[step.value.state]
         changes.append(pb.Change(time_ns=step.timestamp_ns, state=state, author=step.author, detail=step.value.detail))
     for late in reversed(FOLLOW_UP.versions(store, key)):

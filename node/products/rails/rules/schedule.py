@@ -115,6 +115,12 @@ class OutgoingSchedule:
         queue = self._sends.get(partner, OrderedDict())
         return [queue.popitem(last=False)[1].standing for _ in range(min(count, len(queue)))]
 
+    def claimed_by(self, partners: set[str], claim_id: str) -> list[Outgoing]:
+        """Return the payments that are being sent under this claim."""
+        tables = [self.dues_ns.get((partner, OutgoingState.SENDING), {}) for partner in sorted(partners)]
+        sending = [self.entries[one].standing for table in tables for one in table]
+        return [one.payment for one in sending if one.progress.claim_id == claim_id]
+
     def take_again(self, payments: Iterable[Outgoing]) -> None:
         """Remove payments that `update` has returned to the queue, because their claim makes another attempt."""
         for one in payments:

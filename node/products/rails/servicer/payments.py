@@ -46,7 +46,10 @@ class ConnectorServicer(ProductServicer, rails_pb2_grpc.ConnectorServiceServicer
         if (total := sum(one.sends_max + one.queries_max for one in request.capacities)) > BATCH_MAX:
             raise InvalidRequestError(f"capacities: at most {BATCH_MAX} payments in one call, is {total}")
         check_count("reports", len(request.reports), BATCH_MAX)
-        claiming, reporting = self._engine.claim(request.capacities), self._try_report(request.reports)
+        if len(request.claim_id) not in (0, 16):
+            raise InvalidRequestError(f"claim_id: must be empty or have 16 bytes, has {len(request.claim_id)}")
+        claiming = self._engine.claim(request.capacities, request.claim_id.hex())
+        reporting = self._try_report(request.reports)
         (sends, queries), is_reported = await asyncio.gather(claiming, reporting)
         response = pb.ClaimPaymentsResponse(is_reported=is_reported)
         for action, standings in ((pb.ACTION_SEND, sends), (pb.ACTION_QUERY, queries)):

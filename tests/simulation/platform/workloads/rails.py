@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 
 from kibubu.rails.v1 import rails_pb2 as pb
 
@@ -32,6 +33,7 @@ class Rails(Workload):
 
     async def set_up(self):
         town, self._purchases, self._incoming = self.town, [], []
+        self._claim_numbers = itertools.count()
         self._fates, self._sent, self._reporting, self._rng = {}, set(), [], town.world.rng("partner")
         self._telco = await town.system("partner-telco", AccountKind.AIRTIME)
         self._bank = await town.system("partner-bank", AccountKind.LIQUIDITY)
@@ -119,7 +121,10 @@ class Rails(Workload):
     async def _claim(self, *reports):
         """Return whether the reports were recorded."""
         capacities = [pb.Capacity(partner="telco", sends_max=3, queries_max=50)]
-        response = await self.town.ask("ClaimPayments", CONNECTOR, capacities=capacities, reports=reports)
+        claim_id = next(self._claim_numbers).to_bytes(16)
+        response = await self.town.ask(
+            "ClaimPayments", CONNECTOR, capacities=capacities, reports=reports, claim_id=claim_id
+        )
         for claim in response.claims:
             number, is_send = claim.payment_id, claim.action == pb.ACTION_SEND
             if is_send:

@@ -252,6 +252,11 @@ class ClaimPaymentsRequest(_message.Message):
 
     CAPACITIES_FIELD_NUMBER: _builtins.int
     REPORTS_FIELD_NUMBER: _builtins.int
+    CLAIM_ID_FIELD_NUMBER: _builtins.int
+    claim_id: _builtins.bytes
+    """16 random bytes, or empty. A retry of the same request gets the sends of a lost response again, while their lease
+    lasts. Act on only one response for each ID, and count its leases from the first attempt. Older nodes ignore it.
+    """
     @_builtins.property
     def capacities(self) -> _containers.RepeatedCompositeFieldContainer[Global___Capacity]:
         """at most 64 partners, and 200 payments in total"""
@@ -265,10 +270,11 @@ class ClaimPaymentsRequest(_message.Message):
         *,
         capacities: _abc.Iterable[Global___Capacity] | None = ...,
         reports: _abc.Iterable[Global___Report] | None = ...,
+        claim_id: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["capacities", b"capacities", "reports", b"reports"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["capacities", b"capacities", "claim_id", b"claim_id", "reports", b"reports"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

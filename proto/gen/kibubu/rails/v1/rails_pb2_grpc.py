@@ -90,7 +90,8 @@ class ConnectorServiceServicer:
 
     def ClaimPayments(self, request, context):
         """Leases payments that are due. The intent to send is committed to the log before this call returns, so a payment is
-        returned with ACTION_SEND at most once, even if the response is lost. The call does not wait for work.
+        returned with ACTION_SEND at most once, except to a retry with the same `claim_id`. The call does not
+        wait for work.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

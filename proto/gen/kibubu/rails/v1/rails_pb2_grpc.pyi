@@ -37,7 +37,8 @@ class ConnectorServiceStub:
     def __new__(cls, channel: _aio.Channel) -> ConnectorServiceAsyncStub: ...
     ClaimPayments: _grpc.UnaryUnaryMultiCallable[_rails_pb2.ClaimPaymentsRequest, _rails_pb2.ClaimPaymentsResponse]
     """Leases payments that are due. The intent to send is committed to the log before this call returns, so a payment is
-    returned with ACTION_SEND at most once, even if the response is lost. The call does not wait for work.
+    returned with ACTION_SEND at most once, except to a retry with the same `claim_id`. The call does not
+    wait for work.
     """
     ReportOutcomes: _grpc.UnaryUnaryMultiCallable[_rails_pb2.ReportOutcomesRequest, _rails_pb2.ReportOutcomesResponse]
     """Records outcomes, and ends the leases. Reports are idempotent and need no lease, so repeat the call after an error."""
@@ -65,7 +66,8 @@ class ConnectorServiceAsyncStub(ConnectorServiceStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     ClaimPayments: _aio.UnaryUnaryMultiCallable[_rails_pb2.ClaimPaymentsRequest, _rails_pb2.ClaimPaymentsResponse]  # type: ignore[assignment]
     """Leases payments that are due. The intent to send is committed to the log before this call returns, so a payment is
-    returned with ACTION_SEND at most once, even if the response is lost. The call does not wait for work.
+    returned with ACTION_SEND at most once, except to a retry with the same `claim_id`. The call does not
+    wait for work.
     """
     ReportOutcomes: _aio.UnaryUnaryMultiCallable[_rails_pb2.ReportOutcomesRequest, _rails_pb2.ReportOutcomesResponse]  # type: ignore[assignment]
     """Records outcomes, and ends the leases. Reports are idempotent and need no lease, so repeat the call after an error."""
@@ -96,7 +98,8 @@ class ConnectorServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_rails_pb2.ClaimPaymentsResponse, _abc.Awaitable[_rails_pb2.ClaimPaymentsResponse]]:
         """Leases payments that are due. The intent to send is committed to the log before this call returns, so a payment is
-        returned with ACTION_SEND at most once, even if the response is lost. The call does not wait for work.
+        returned with ACTION_SEND at most once, except to a retry with the same `claim_id`. The call does not
+        wait for work.
         """
 
     @_abc_1.abstractmethod
