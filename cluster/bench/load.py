@@ -192,6 +192,13 @@ class Tally:
         self.latencies.record(now_s - due_s)
         self.silence_s = max(self.silence_s, now_s - self.answered_s)
 
+    def add(self, later: Tally) -> None:
+        """Add the results of the run that followed this one."""
+        self.done += later.done
+        self.others.update(later.others)
+        self.latencies.add_counts(later.latencies.nonzero())
+        self.silence_s = max(self.silence_s, later.silence_s)
+
 
 class Load(ABC):
     """A load generator. As a context manager, it closes its connections and processes after the block."""

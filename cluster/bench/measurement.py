@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import statistics
+import time
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import asdict, dataclass, field
@@ -14,7 +15,7 @@ from cluster.bench.load import Load, Tally
 from cluster.bench.meters import DECIDED, ROLES, Cost, Meter, cost
 from cluster.bench.workloads import P99_CALLS_MIN, Target, Timing, Workload
 
-WARM_UPS_MAX = 10
+FIRST_SUCCESS_S_MAX = 30.0  # No extension of a run begins after this long.
 CLIENT_DEADLINE_S = 30.0
 ANSWER_S_MAX = 45.0  # A load that hangs this long after a repeat's end aborts the run.
 
@@ -169,21 +170,38 @@ def summary(
     )
 
 
+async def run_until_success(load: Load, seconds: float) -> tuple[float, Tally]:
+    """Run the load for `seconds`, and longer if nothing succeeds in that time. Return the duration and the results.
+
+    One stall can outlast a short run. The run is then extended, not discarded, so that the stall lowers its rate.
+    """
+    tally, start_s, spent_s = Tally(), time.perf_counter(), 0.0
+    while True:
+        async with asyncio.timeout(seconds + ANSWER_S_MAX):
+            tally.add(await load.run(seconds))
+        if tally.done or spent_s + seconds >= FIRST_SUCCESS_S_MAX:
+            return spent_s + seconds, tally
+        spent_s, seconds = max(time.perf_counter() - start_s, spent_s + seconds), 2 * seconds
+        tally.silence_s = spent_s
+
+
+async def run_for_reference(load: Load, seconds: float) -> tuple[float, Tally]:
+    """Like `run_until_success`, but repeat an extended run once, because a low reference flatters other figures."""
+    spent_s, tally = await run_until_success(load, seconds)
+    return await run_until_success(load, seconds) if tally.done and spent_s > seconds else (spent_s, tally)
+
+
 async def warm_up(load: Load, seconds: float) -> None:
     """Run the load until something succeeds.
 
     After a start the sidecar may be slow, and nodes then skip it for a while.
     """
-    for _ in range(WARM_UPS_MAX):
-        async with asyncio.timeout(seconds + ANSWER_S_MAX):
-            if (await load.run(seconds)).done:
-                return
+    await run_until_success(load, seconds)
 
 
 async def run_once(load: Load, meter: Meter, seconds: float) -> Run:
     before = meter.read()
-    async with asyncio.timeout(seconds + ANSWER_S_MAX):
-        tally = await load.run(seconds)
+    seconds, tally = await run_until_success(load, seconds)
     return Run(seconds, tally, cost(before, meter.read()))
 
 

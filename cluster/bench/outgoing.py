@@ -130,6 +130,8 @@ class _Customers:
         for number, seconds in enumerate([pace.warm_up_s, *[pace.seconds] * pace.repeats]):
             charged, before, start_s = await self.read_charged(), meter.read(), time.monotonic()
             tallies = await asyncio.gather(*(load.run(seconds) for load in loads))
+            if await self.read_charged() == charged:  # A stall has outlasted the repeat.
+                await self.wait_until_charged()
             count = await self.read_charged() - charged
             if number:
                 rates.append(count / (time.monotonic() - start_s))

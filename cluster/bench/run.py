@@ -25,11 +25,11 @@ from cluster.bench.api.rows import ApiRows
 from cluster.bench.bare import baseline_server
 from cluster.bench.load import CallLoad, Load, TransferFeed, payment_call, transfer_call
 from cluster.bench.measurement import (
-    ANSWER_S_MAX,
     CLIENT_DEADLINE_S,
     Baseline,
     Measurement,
     Run,
+    run_for_reference,
     run_repeats,
     summary,
     warm_up,
@@ -251,8 +251,8 @@ async def _bare(people: BenchAccounts, setting: Workload, pace: Timing) -> Basel
         await load_of(people, address, client, setting) as load,
     ):
         await load.run(pace.warm_up_s * UNARY_WARM_UP_TIMES)
-        tally = await load.run(pace.seconds)
-    return Baseline(tally.done / pace.seconds, tally.latencies.quantile_ms(0.5))
+        seconds, tally = await run_for_reference(load, pace.seconds)
+    return Baseline(tally.done / seconds, tally.latencies.quantile_ms(0.5))
 
 
 async def _repeats(people: BenchAccounts, leader_id: str, setting: Workload, pace: Timing) -> list[Run]:
@@ -270,10 +270,10 @@ async def _best_per_second(load: Load, pace: Timing) -> float:
     """Return the highest rate that the load reaches. Raises RuntimeError if it completes nothing."""
     async with load:
         await warm_up(load, pace.warm_up_s)
-        tally = await asyncio.wait_for(load.run(pace.seconds), pace.seconds + ANSWER_S_MAX)
+        seconds, tally = await run_for_reference(load, pace.seconds)
     if not tally.done:
         raise RuntimeError(f"no rate was found for the open-loop load; answers: {dict(tally.others)}")
-    return tally.done / pace.seconds
+    return tally.done / seconds
 
 
 async def load_of(

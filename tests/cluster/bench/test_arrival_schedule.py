@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from cluster.bench.load import CallLoad
+from cluster.bench.measurement import run_for_reference, run_until_success
 from kibubu_client import UnknownOutcomeError
 
 
@@ -24,7 +25,7 @@ class _VirtualLoop(asyncio.SelectorEventLoop):
 
 @pytest.fixture
 def measured(monkeypatch):
-    def run(*, still=(0, 0), per_second=0, gives_up=False):
+    def run(*, still=(0, 0), per_second=0, gives_up=False, how=CallLoad.run):
         async def call(others):
             now_s = loop.time()
             is_still = still[0] <= now_s < still[1]
@@ -36,7 +37,7 @@ def measured(monkeypatch):
         with asyncio.Runner(loop_factory=_VirtualLoop) as runner, monkeypatch.context() as patch:
             loop = runner.get_loop()
             patch.setattr("time.perf_counter", loop.time)
-            return runner.run(CallLoad(call, 8, per_second).run(3))
+            return runner.run(how(CallLoad(call, 8, per_second), 3))
 
     return run
 
@@ -66,3 +67,26 @@ def test_a_call_that_times_out_counts_with_its_wait(measured):
     tally = measured(still=(1, 4), gives_up=True)
     assert tally.others == {"UnknownOutcomeError": 8}
     assert (tally.latencies.quantile_ms(1), tally.silence_s) == pytest.approx((3_000, 3), rel=0.01)
+
+
+def test_a_run_with_a_success_is_not_extended(measured):
+    seconds, tally = measured(still=(1, 4), how=run_until_success)
+    assert (seconds, tally.done) == (3, measured(still=(1, 4)).done)
+
+
+def test_a_stall_that_outlasts_a_run_extends_it_and_stays_in_its_figures(measured):
+    seconds, tally = measured(still=(0, 4), gives_up=True, how=run_until_success)
+    assert (seconds, tally.done) == pytest.approx((4 + 6, 6 * 8 / 0.002), rel=0.01)
+    assert (tally.latencies.quantile_ms(1), tally.silence_s) == pytest.approx((4_000, 4), rel=0.01)
+    assert tally.others == {"UnknownOutcomeError": 8}
+
+
+def test_a_load_that_never_succeeds_is_given_up(measured):
+    seconds, tally = measured(per_second=1e-12, how=run_until_success)
+    assert (seconds, tally.done) == (3 + 6 + 12 + 24, 0)
+    assert tally.silence_s >= 3 + 6 + 12
+
+
+def test_a_reference_is_measured_again_after_such_a_stall(measured):
+    seconds, tally = measured(still=(0, 4), how=run_for_reference)
+    assert tally.done / seconds == pytest.approx(8 / 0.002, rel=0.01)

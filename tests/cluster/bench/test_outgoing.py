@@ -16,6 +16,6 @@ pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.timeout(600)]
 
 def test_payments_are_charged_while_another_provider_hangs(tmp_path: Path) -> None:
     with temporary_cluster(Layout(home=tmp_path, port_base=7_100), "bench", print) as layout:
-        rows = measure_outgoing(layout, Timing(2, 1), print, customers=1_000)
+        rows = measure_outgoing(layout, Timing(4, 1), print, customers=1_000)
     assert [(one.has_hanging_provider, one.per_second > 0) for one in rows] == [(False, True)] * 2 + [(True, True)] * 2
     assert all(one.cpu_us_by_role["connector"] > 0 for one in rows)

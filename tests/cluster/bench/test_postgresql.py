@@ -92,7 +92,7 @@ async def test_the_load_is_measured_and_the_books_agree_with_what_was_told(peer:
         await load.close()
     assert run.tally.done > 0
     assert not run.tally.others
-    assert 0 <= run.tally.latencies.total - run.tally.done // 10 <= 3
+    assert 0 <= run.tally.latencies.total - run.tally.done // 10 <= 3 * round(run.seconds / 0.3)  # the late answers
     assert run.cost.written_bytes > 0
     assert set(run.cost.cpu_s) >= {CLIENT, LEADER, FOLLOWERS}
     line = peer.check(run.tally.done)

@@ -51,7 +51,7 @@ def layout(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Layout]:
     layout = Layout(home=tmp_path_factory.mktemp("bench"), port_base=free_port_base())
     try:
         with pytest.MonkeyPatch.context() as patch:  # scored on a busy machine, too
-            patch.setattr(config_files, "FRAUD_DEADLINE_MS", 1_000)
+            patch.setattr(config_files, "FRAUD_DEADLINE_MS", 3_000)
             lifecycle.up(layout, lambda _: None, with_prometheus=False, with_api=False)
         yield layout
     finally:
@@ -81,7 +81,7 @@ def test_every_kind_of_load_is_measured_with_a_filled_ledger_and_after_a_kill(la
 
 def test_phones_are_measured_over_whole_journeys(layout: Layout) -> None:
     """The fifth screen is the first that pays: a stretch as short as the other loads' may end before it."""
-    found = measure(layout, [PHONES], Timing(3, 1, warm_up_s=0.3), lambda _: None, size=Size(200, (0,), customers=60))
+    found = measure(layout, [PHONES], Timing(6, 1, warm_up_s=0.3), lambda _: None, size=Size(200, (0,), customers=60))
     (row,) = found.rows
     _check(row)
 

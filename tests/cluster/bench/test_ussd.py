@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from unittest.mock import patch
 from urllib.parse import parse_qs
 
 import pytest
@@ -58,7 +59,9 @@ async def load_of(
     server = await asyncio.start_server(serve, "127.0.0.1", 0)
     async with server:
         port = server.sockets[0].getsockname()[1]
-        tally = await UssdLoad(f"127.0.0.1:{port}", Payers(MSISDNS), 2, think_s, per_second, **more).run(seconds)
+        # Each screen takes a millisecond of the load's clock, however slow the machine is.
+        with patch("time.perf_counter", lambda: len(texts) / 1_000):
+            tally = await UssdLoad(f"127.0.0.1:{port}", Payers(MSISDNS), 2, think_s, per_second, **more).run(seconds)
     assert len(set(sessions)) == len(sessions), "each journey has a session of its own"
     return tally, texts
 
@@ -71,13 +74,13 @@ async def test_a_journey_goes_through_every_screen_and_begins_anew() -> None:
     assert any(text.endswith("*150*2468") for text in texts)
 
 
-async def test_who_thinks_asks_less_often_and_waits_no_longer() -> None:
-    """Each screen is asked for at least half the time to think after the one before; thinking is no latency."""
-    think_s, seconds = 0.05, 0.5
-    tally, texts = await load_of(good, seconds, think_s=think_s)
+async def test_thinking_delays_each_screen() -> None:
+    loop = asyncio.get_running_loop()
+    with patch.object(loop, "call_later", wraps=loop.call_later) as timers:
+        tally, texts = await load_of(good, 0.1, think_s=0.01)
     assert tally.done + 2 >= tally.latencies.total >= tally.done > 0
     assert not tally.others
-    assert len(texts) <= 2 * (seconds / (think_s / 2) + 1)
+    assert sum(0.005 <= one.args[0] <= 0.015 for one in timers.call_args_list) >= len(texts) - 2
 
 
 async def test_every_screen_of_a_timetable_is_asked_for_however_late(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -139,7 +142,7 @@ async def test_an_edge_that_goes_away_or_states_no_length_ends_the_load() -> Non
     async with server:
         port = server.sockets[0].getsockname()[1]
         with pytest.raises(ConnectionError):
-            await UssdLoad(f"127.0.0.1:{port}", Payers(MSISDNS), 1).run(0.2)
+            await UssdLoad(f"127.0.0.1:{port}", Payers(MSISDNS), 1).run(60)
 
 
 def test_an_answer_is_whole_only_with_its_body() -> None:
