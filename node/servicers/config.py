@@ -82,6 +82,7 @@ class ConfigServicer(Servicer, config_pb2_grpc.ConfigServiceServicer):
     @leader_only
     async def PutDocument(self, request: pb.PutDocumentRequest, context: Any) -> pb.PutDocumentResponse:
         staff_rules.check_document(role := role_of(context.auth_context()), request.kind)
+        await self._barrier()
         put = _checked(request, self._store.tiers, person_of(context.auth_context()) or request.author)
         command, proposal_id = self._as_first_requested(request, put), ""
         is_new, version = self._store.remembered(request.request_id) is None, self._version(put)

@@ -124,6 +124,9 @@ class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
     async def _create(self, packed: bytes, context: Any) -> tuple[Records, str]:
         """Create the transfers. Return their replies, and the proposal's ID if some of them need a second approver."""
         waiting = self._approval_rules.of_transfers(packed)
+        if waiting is not None:  # Only a confirmed leader knows the current rules and proposals.
+            await self._barrier()
+            waiting = self._approval_rules.of_transfers(packed)
         if waiting is None:
             return await self._pipeline.create(packed), ""
         transfers = np.frombuffer(packed, TRANSFER)
@@ -147,6 +150,7 @@ class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
         commands = [creating(account, f"accounts[{i}]") for i, account in enumerate(request.accounts)]
         if not commands:
             return pb.CreateAccountsResponse()
+        await self._barrier()
         if role_of(context.auth_context()) in STAFF:
             return await self._propose_accounts(request, commands, person_of(context.auth_context()))
         for i, account in enumerate(request.accounts):
@@ -176,6 +180,7 @@ class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
     async def UpdateAccounts(self, request: pb.UpdateAccountsRequest, context: Any) -> pb.UpdateAccountsResponse:
         check_count("updates", len(request.updates), COMMANDS_IN_CALL_MAX)
         if not any(map(freezes.depends_on_freeze, request.updates)):
+            await self._barrier()
             return await self._update(request, context)
         async with self._freezing:  # so that no freeze is in flight while another call's authority is checked
             await self._barrier()

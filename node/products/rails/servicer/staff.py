@@ -188,6 +188,7 @@ class RailsServicer(ProductServicer, rails_pb2_grpc.RailsServiceServicer):
     async def ProposeBankAccount(
         self, request: pb.ProposeBankAccountRequest, context: Any
     ) -> pb.ProposeBankAccountResponse:
+        await self._barrier()
         maker = person_of(context.auth_context())
         command = destinations.registering_bank_account(self._view, request, maker)
         proposal = await self._proposals.propose(destinations.BANK_ACCOUNT_REGISTRATION, maker, [command])
