@@ -65,13 +65,13 @@ class LeaderCaller:
         return _Channels(self)
 
     async def close(self) -> None:
-        for closing in self._replaced.values():
-            closing.cancel()
-        for method in self._methods.values():
-            if isinstance(method, StreamedMethod):
-                method.close()
-        channels = (*self._replaced, *self._channels.values(), *self._next.values())
-        await asyncio.gather(*(channel.close() for channel in channels))
+        try:
+            await asyncio.gather(*(one.close() for one in self._methods.values() if isinstance(one, StreamedMethod)))
+        finally:
+            for closing in self._replaced.values():
+                closing.cancel()
+            channels = (*self._replaced, *self._channels.values(), *self._next.values())
+            await asyncio.gather(*(channel.close() for channel in channels))
 
     def _connected(self) -> dict[str, grpc.aio.Channel]:
         credentials, options = self._identity.channel_credentials(), self._identity.options(TO_NODE)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable, Generator
+from contextlib import suppress
 from typing import Any
 
 import grpc
@@ -18,6 +19,7 @@ STREAMED_METHODS = frozenset(streams_pb2.DESCRIPTOR.services_by_name["StreamsSer
 ACCEPTED_KEY = "kibubu-stream"
 STREAMS_MAX = 4  # for one method of one node
 IDLE_S = 0.5  # streams are opened for calls that are closer together, and closed after one to two times this long
+CLOSE_S_MAX = 0.1
 REFUSED_PAUSE_S = 10.0  # before a node that has refused a stream is asked for another
 
 
@@ -46,11 +48,23 @@ class StreamedMethod:
             self._open_if_busy()
         return self._unary(request, timeout=timeout, metadata=metadata)
 
-    def close(self) -> None:
-        """Cancel all streams, including those that are in use."""
-        for waiting in (self._opening, self._sweeping, *self._streams):
-            if waiting is not None:
-                waiting.cancel()
+    async def close(self) -> None:
+        """End the idle streams, and cancel those that are in use or whose node is slow.
+
+        gRPC cannot wait for a cancelled stream, and logs an error if its event loop closes before the stream has ended.
+        """
+        self._refused_at = math.inf  # so that no more are opened
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(CLOSE_S_MAX):
+                    if self._opening is not None:
+                        await asyncio.wait([self._opening])
+                    idle, self._free = self._free, {}
+                    await asyncio.gather(*map(_end, idle), return_exceptions=True)
+        finally:
+            for waiting in (self._opening, self._sweeping, *self._streams):
+                if waiting is not None:
+                    waiting.cancel()
 
     def _open_if_busy(self) -> None:
         now = self._loop.time()
@@ -126,6 +140,11 @@ class _Exchange:
             raise _error(grpc.StatusCode.UNAVAILABLE, "the stream ended without a response")
         self._release(self._stream)
         return response
+
+
+async def _end(stream: Any) -> None:
+    await stream.done_writing()
+    await stream.code()
 
 
 def _error(code: grpc.StatusCode, details: str) -> grpc.aio.AioRpcError:

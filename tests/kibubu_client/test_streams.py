@@ -229,3 +229,11 @@ async def test_an_idle_stream_is_closed(streaming: Client, monkeypatch: pytest.M
     monkeypatch.setattr(streams, "IDLE_S", 0.0)
     method_of(streaming)._close_idle()
     assert stream.cancelled()
+
+
+@pytest.mark.parametrize(("wait_s", "code"), [(PATIENCE_S, grpc.StatusCode.OK), (0, grpc.StatusCode.CANCELLED)])
+async def test_closing_waits_for_idle_streams_to_end_unless_that_takes_too_long(streaming, monkeypatch, wait_s, code):
+    monkeypatch.setattr(streams, "CLOSE_S_MAX", wait_s)
+    (stream,) = method_of(streaming)._free
+    await streaming.close()
+    assert (stream.done(), await stream.code()) == (True, code)
