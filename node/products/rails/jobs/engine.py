@@ -258,7 +258,7 @@ class OutgoingEngine:
         """
         if not claim_id:
             return await self._claim(capacities, "")
-        if (task := self._claims.get(claim_id)) is None or task.done():
+        if (task := self._claims.get(claim_id)) is None:
             task = self._claims[claim_id] = asyncio.create_task(self._claim(capacities, claim_id))
             task.add_done_callback(lambda _: self._claims.pop(claim_id, None))
         return await _shielded(task)
@@ -267,8 +267,9 @@ class OutgoingEngine:
         """Return a payment for sending only if this call wrote or renewed its intent, and no freeze or block precedes
         that in the log. A stopped payment is refunded, unless another attempt may have returned it.
         """
+        term = self._admission.ready_term
         await self.catch_up()
-        if claim_id and not self._admission.ready_term:  # An empty response would end the connector's retries.
+        if claim_id and not 0 < term == self._admission.ready_term:  # An empty response would end the retries.
             raise self._admission.not_leader()
         senders = () if self._job.is_paused() else capacities
         if self._store.generation.position:

@@ -90,3 +90,15 @@ async def test_a_slow_first_attempt_cannot_refund_what_its_retry_has_returned(ex
     assert await sends(exchange, FIRST) == []
     await exchange.wait(1)
     assert exchange.money() == (PRICE_MINOR, 0)
+
+
+async def test_a_retry_is_not_answered_from_the_schedule_of_another_term(exchange, monkeypatch):
+    catch_up = exchange.engine.catch_up
+
+    async def reelected():
+        await catch_up()
+        exchange.node.term += 2
+
+    monkeypatch.setattr(exchange.engine, "catch_up", reelected)
+    with pytest.raises(AbortedError, match="not the leader"):
+        await sends(exchange, FIRST)
