@@ -40,7 +40,7 @@ BUDGETS = {
     "cash-in": (1, 0, 68, 30),
     "save": (1, 0, 52, 31),
     "overdraft": (1, 0, 62, 52),
-    "airtime": (4, 3, 150, 42),
+    "airtime": (4, 3, 138, 42),
     "request": (4, 9, 416, 50),
 }
 RECORDS_MAX = 165  # A command can write many records. Requests to pay write the most.

@@ -43,7 +43,7 @@ from node.products.rails.terms import (
 )
 from node.service import sources
 from node.service.payments import plain_orders
-from node.service.payments.extensions import RoutedOrders
+from node.service.payments.extensions import PayeeFinder, RoutedOrders
 from node.service.payments.order import Order, Posting, Promise, Request
 from node.service.payments.quotes import quote_of
 from node.service.payments.screening import BlockedParties
@@ -95,18 +95,23 @@ def _airtime_order(view: LedgerView, request: Request) -> Order | PaymentStatus:
     return _admitted(view, _unless_blocked(view, order, msisdn), plan.partners[partner])
 
 
-def _airtime_account(view: LedgerView, payment: Payment, payer: int, msisdn: str, now_ns: int) -> int:
-    routes, currency, amount_minor = routes_of(view), payment.currency, payment.amount_minor
-    if (plan := routes.in_force(currency, now_ns)) is None or not (name := plan.airtime_partner(msisdn)):
-        return 0
-    if view.cached(BlockedParties).has(msisdn):
-        return 0
-    partner, account = plan.partners[name], view.parties.system(view.tariffs.ledger_of(currency), ACCOUNT_PREFIX + name)
-    is_admitted = partner.nearest_minor(amount_minor) == amount_minor and not routes.is_full(partner, account)
-    return account if is_admitted else 0
+def _airtime_accounts(view: LedgerView, currency: str, now_ns: int) -> PayeeFinder:
+    routes, blocked, ledger = routes_of(view), view.cached(BlockedParties), view.tariffs.ledger_of(currency)
+    plan, accounts = routes.in_force(currency, now_ns), dict[str, int]()  # by partner; 0 if its backlog is full
+
+    def find(payment: Payment, payer: int, msisdn: str) -> int:
+        if plan is None or not (name := plan.airtime_partner(msisdn)) or blocked.has(msisdn):
+            return 0
+        partner, amount_minor = plan.partners[name], payment.amount_minor
+        if name not in accounts:
+            account = view.parties.system(ledger, ACCOUNT_PREFIX + name)
+            accounts[name] = 0 if routes.is_full(partner, account) else account
+        return accounts[name] if partner.nearest_minor(amount_minor) == amount_minor else 0
+
+    return find
 
 
-buy_airtime = RoutedOrders(_airtime_order, _airtime_account, _RESERVED)
+buy_airtime = RoutedOrders(_airtime_order, _airtime_accounts, _RESERVED)
 
 
 def pay_institution(view: LedgerView, request: Request) -> Order | PaymentStatus:

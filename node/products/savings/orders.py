@@ -9,7 +9,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import numpy as np
-from kibubu.payments.v1.payments_pb2 import Payment
 
 from node.ledger.columns import AccountKind, Column
 from node.ledger.statuses import PaymentKind, PaymentStatus, TransferCode
@@ -22,7 +21,7 @@ from node.products.savings.records import CHOICES, balance_minor, today
 from node.products.savings.rules import Mask
 from node.products.savings.terms import terms_now
 from node.service.accounts.sub_accounts import OWN_MOVE, SubAccounts
-from node.service.payments.extensions import RoutedOrders
+from node.service.payments.extensions import PayeeFinder, RoutedOrders
 from node.service.payments.holdings import fund_accounts
 from node.service.payments.order import OK, Order, Posting, Request
 from node.service.payments.rules import Context, FastRows, PaymentRule, Phase, StagedPayment
@@ -64,11 +63,12 @@ def make_order(view: LedgerView, request: Request) -> Order | PaymentStatus:
     )  # fmt: skip
 
 
-def _savings_account(view: LedgerView, payment: Payment, wallet: int, payee: str, now_ns: int) -> int:
-    return 0 if payee or payment.reference else view.cached(SubAccounts).of(wallet, AccountKind.SAVINGS)
+def _savings_accounts(view: LedgerView, currency: str, now_ns: int) -> PayeeFinder:
+    accounts = view.cached(SubAccounts)
+    return lambda payment, wallet, payee: 0 if payee or payment.reference else accounts.of(wallet, AccountKind.SAVINGS)
 
 
-make_deposit = RoutedOrders(make_order, _savings_account, Posting())
+make_deposit = RoutedOrders(make_order, _savings_accounts, Posting())
 
 
 def _check_deposits(view: LedgerView, batch: FastRows) -> Mask:

@@ -16,6 +16,7 @@ from node.service.payments.view import LedgerView
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 OrderMaker = Callable[[LedgerView, Request], Order | PaymentStatus]
+PayeeFinder = Callable[[Payment, int, str], int]  # takes the request, the payer's account and the normalised payee
 OriginalFinder = Callable[[LedgerView, StoredPayment], bytes]
 ReversalFinder = Callable[[LedgerView, StoredPayment], bool]
 
@@ -24,12 +25,12 @@ ReversalFinder = Callable[[LedgerView, StoredPayment], bool]
 class RoutedOrders:
     """An `OrderMaker` whose orders are plain but for the payee's account and the posting, and so keep the fast path.
 
-    `payee_account` takes the request, the payer's account, the normalised payee and the time. It must return 0 for
-    every payment that `make_order` may refuse for a reason of its own.
+    `payee_finder` takes one batch's currency and time. Its finder returns the payee's account, or 0 for every payment
+    that `make_order` may refuse for a reason of its own.
     """
 
     make_order: OrderMaker
-    payee_account: Callable[[LedgerView, Payment, int, str, int], int]
+    payee_finder: Callable[[LedgerView, str, int], PayeeFinder]
     posting: Posting
 
     def __call__(self, view: LedgerView, request: Request) -> Order | PaymentStatus:

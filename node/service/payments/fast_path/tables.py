@@ -23,7 +23,7 @@ from node.payments.kinds import AIRTIME_BY_PROVIDER, KINDS, KindTerms
 from node.payments.prices import TAX_MARK, Tax, TaxDue
 from node.payments.tariffs import Fee, Tariff
 from node.service.limits import REPEAT_WINDOW_S
-from node.service.payments.extensions import ORDER_MAKERS, RoutedOrders
+from node.service.payments.extensions import ORDER_MAKERS, PayeeFinder, RoutedOrders
 from node.service.payments.order import Order, Posting
 from node.service.payments.plain_orders import RESERVED_AIRTIME, buy_airtime
 from node.service.payments.rules import FastRows, Funding, RowCheck
@@ -43,7 +43,7 @@ class KindTable(Struct, frozen=True, gc=False):
     tariff: Tariff
     status: PaymentStatus  # The status of a payment that is accepted.
     stop_s: int
-    routed: RoutedOrders | None
+    find_payee: PayeeFinder | None
     taxes: Sequence[Tax]
 
     def fee_of(self, row: list[int]) -> Fee:
@@ -134,7 +134,8 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
             _bits(terms.payee_kinds) or _ANY_KIND, minimum_minor, first, first + len(bands), terms.signer,
             *(of_taxes or (excise, 0, 0, 0, 0)),
         ))  # fmt: skip
-        self.in_order.append(KindTable(len(self.in_order), terms, posting, tariff, status, stop_s, routed, taxes))
+        find_payee = routed.payee_finder(self._view, currency, self.now_ns) if routed is not None else None
+        self.in_order.append(KindTable(len(self.in_order), terms, posting, tariff, status, stop_s, find_payee, taxes))
         return self.in_order[-1]
 
     def _admit_rules(self, kind: PaymentKind) -> bool:
@@ -146,9 +147,6 @@ class KindTables(dict[tuple[int, str, str], KindTable | None]):
         if len(concerns) == len(rules):
             self._concerns += concerns
         return len(concerns) == len(rules)
-
-    def routed_account(self, routed: RoutedOrders, payment: Payment, payer_account: int, payee: str) -> int:
-        return routed.payee_account(self._view, payment, payer_account, payee, self.now_ns)
 
     def words(self) -> Int64s:
         width = max(map(len, self._words), default=0)

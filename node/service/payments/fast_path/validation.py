@@ -40,10 +40,10 @@ def find_parties(parties: PaymentParties, tables: KindTables, payment: payments_
     terms, ledger = table.terms, table.tariff.ledger
     payer, payer_account = parties.caller(ledger, terms.payer_keys, payment, 0)
     payee = normalised(payment.payee, currency) if terms.payee_is_number else payment.payee
-    if table.routed is None:
+    if table.find_payee is None:
         payee_account = parties.payee(ledger, terms, payee)
     else:
-        payee_account = tables.routed_account(table.routed, payment, payer_account, payee)
+        payee_account = table.find_payee(payment, payer_account, payee)
     if not payer_account or not payee_account or payer_account == payee_account:
         return None
     if (reference or terms.reference_needed) and not reference_is_well_formed(terms, reference):
