@@ -21,8 +21,7 @@ FIXED_SEEDS, FRESH_SEEDS_COUNT = range(1, 21), 5
 TAXED_SEEDS = (22, 23, 25)  # Their tariff has percentages and taxes, and customer protection is on.
 WAITING_SEEDS = (32, 31)  # Unusual money also waits.
 CALLBACK_SEEDS = (102, 100)  # The first attempt of a callback can be late, refused or lost.
-RARE_SEEDS = (85,)  # A partner takes a credit back from a frozen wallet.
-SEEDS = (*FIXED_SEEDS, *TAXED_SEEDS, *WAITING_SEEDS, *CALLBACK_SEEDS, *RARE_SEEDS)
+SEEDS = (*FIXED_SEEDS, *TAXED_SEEDS, *WAITING_SEEDS, *CALLBACK_SEEDS)
 # The planted faults that each seed is known to find quickly. If it stops finding one, the other seeds are searched.
 FINDS = {
     2: {"largest_balance_ignored", "contradiction_ignored", "missed_days_skipped", "any_secret_redeems"},

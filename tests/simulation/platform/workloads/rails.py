@@ -7,7 +7,7 @@ import itertools
 
 from kibubu.rails.v1 import rails_pb2 as pb
 
-from node.ledger.columns import AccountKind
+from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.products.rails.records.incoming import incoming_id
 from tests.simulation.platform.journal import POSTED, RESERVED, VOIDED
@@ -23,7 +23,7 @@ FATES = {
 }  # fmt: skip
 CREDIT_FATES = (
     "", "", "", "provisional", "provisional commit", "provisional commit", "provisional reject", "provisional part",
-    "provisional commit reject", "reject", "part", "part reject", "early reject", "early part",
+    "provisional commit reject", "reject", "part", "frozen part reject", "early reject", "early part",
 )  # fmt: skip
 
 
@@ -68,9 +68,13 @@ class Rails(Workload):
             await self._tell("AmendPayments", amendments=[news[fate.split()[-1]]])
         results = [await self._tell("ReceivePayments", payments=[credit]) for _ in range(2)]
         town.require(results[0] == results[1], f"a repeated credit had the results {results}")
+        if is_frozen := "frozen" in fate and payee.account:
+            await town.update(payee, change_flags={"add": AccountFlag.FROZEN})
         await asyncio.gather(
             *(self._tell("AmendPayments", amendments=[news[one]]) for one in fate.split() * 2 if one in news)
         )
+        if is_frozen:
+            await town.update(payee, change_flags={"remove": AccountFlag.FROZEN})
         self._incoming.append((credit, fate, payee.account, await self._tell("ReceivePayments", payments=[credit])))
 
     async def _tell(self, method, **fields):

@@ -10,7 +10,7 @@ from node.ledger.columns import AccountKind
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import TransferCode
 from tests.simulation.platform.journal import POSTED, VOIDED
-from tests.simulation.platform.town import DATED, Party, Workload
+from tests.simulation.platform.town import DATED, MAKER, Party, Workload
 from tests.simulation.platform.workloads.protection import ALLOWANCE_MINOR
 from tests.simulation.platform.workloads.rails import CONNECTOR, PLAN
 
@@ -40,6 +40,8 @@ class Waits(Workload):
             await town.put("fraud_mode", 'mode = "watch"')
             await town.put("protection", LATER + SETTINGS)
             self._bank = await town.system("partner-far", AccountKind.LIQUIDITY)
+            while not (await town.ask("ListDocuments", MAKER, kind="rails")).documents:
+                await asyncio.sleep(0.01)  # `Rails` is still opening the accounts that PLAN needs.
             await town.put("rails", LATER + PLAN + BANK)
 
     async def do_send_out(self, rng):
