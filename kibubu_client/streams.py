@@ -19,7 +19,7 @@ STREAMED_METHODS = frozenset(streams_pb2.DESCRIPTOR.services_by_name["StreamsSer
 ACCEPTED_KEY = "kibubu-stream"
 STREAMS_MAX = 4  # for one method of one node
 IDLE_S = 0.5  # streams are opened for calls that are closer together, and closed after one to two times this long
-CLOSE_S_MAX = 0.1
+CLOSE_S_MAX = 0.1  # how long closing waits for the node to end the idle streams
 REFUSED_PAUSE_S = 10.0  # before a node that has refused a stream is asked for another
 
 

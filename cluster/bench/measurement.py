@@ -15,7 +15,7 @@ from cluster.bench.load import Load, Tally
 from cluster.bench.meters import DECIDED, ROLES, Cost, Meter, cost
 from cluster.bench.workloads import P99_CALLS_MIN, Target, Timing, Workload
 
-FIRST_SUCCESS_S_MAX = 30.0  # No extension of a run begins after this long.
+FIRST_SUCCESS_S_MAX = 30.0  # A run that is planned to last this long is not extended further.
 CLIENT_DEADLINE_S = 30.0
 ANSWER_S_MAX = 45.0  # A load that hangs this long after a repeat's end aborts the run.
 

@@ -124,7 +124,7 @@ class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
     async def _create(self, packed: bytes, context: Any) -> tuple[Records, str]:
         """Create the transfers. Return their replies, and the proposal's ID if some of them need a second approver."""
         waiting = self._approval_rules.of_transfers(packed)
-        if waiting is not None:  # Only a confirmed leader knows the current rules and proposals.
+        if waiting is not None:  # A refusal must not rest on outdated rules or proposals.
             await self._barrier()
             waiting = self._approval_rules.of_transfers(packed)
         if waiting is None:
