@@ -1,7 +1,8 @@
-"""What a reader of the change feed logs while the nodes cannot serve it."""
+"""Which node a reader of the change feed uses, and what it logs while none can serve it."""
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import AsyncIterator
 from typing import Any
@@ -10,7 +11,7 @@ import grpc
 import pytest
 from kibubu.feed.v1 import feed_pb2, feed_pb2_grpc
 
-from kibubu_client import Feed
+from kibubu_client import Feed, feed
 
 
 class OftenUnavailable(feed_pb2_grpc.FeedServiceServicer):
@@ -40,34 +41,58 @@ async def test_each_outage_is_logged_once(caplog: pytest.LogCaptureFixture) -> N
 
 
 class Node(feed_pb2_grpc.FeedServiceServicer):
-    """Serves one position a page up to position 5, and marks each page with its own number."""
+    """Serves one position a page up to position 5, and puts its own number into each page's offset."""
 
-    def __init__(self, number, is_leader, serves):
-        self._number, self._is_leader, self._serves = number, is_leader, serves
+    def __init__(self, number, state):
+        self._number, self._state = number, state
 
     async def Follow(self, request, context):  # noqa: N802
-        if not self._serves:
+        if (state := self._state) == "restarting":
+            self._state = "follower"
+        if state in ("down", "restarting"):
             await context.abort(grpc.StatusCode.UNAVAILABLE, "no leader")
-        for position in range(request.from_position + 1, 6):
+        if state == "hanging":
+            await asyncio.Event().wait()
+        lag_ms = {"lagging": 2_000, "busy": 60}.get(state, 0)
+        for position in range(min(request.from_position + 1, 5), 6):
             yield feed_pb2.FollowResponse(
-                next_position=position, applied_position=self._number, is_leader=self._is_leader
-            )
+                next_position=position, applied_position=4 - bool(lag_ms), is_leader=state == "leader",
+                applied_timestamp_ns=(5_000 - lag_ms) * 10**6, next_offset=self._number,
+            )  # fmt: skip
 
 
 @pytest.mark.parametrize(
-    ("spares_leader", "follower_serves", "nodes"),
-    [(True, True, [0, 1, 1, 1]), (True, False, [0, 0, 0, 0]), (False, True, [0, 0, 0, 0])],
+    ("states", "options", "nodes"),
+    [
+        ("leader follower follower", {}, [0, 1, 1, 1]),
+        ("follower follower leader", {"first_node": -1}, [2, 1, 1, 1]),
+        ("follower follower leader", {"first_node": 4}, [1, 1, 1, 1]),
+        ("leader down lagging", {}, [0, 0, 0, 0]),
+        ("leader busy", {}, [0, 1, 1, 1]),
+        ("leader busy follower", {"only_stored": True}, [0, 2, 2, 2]),
+        ("leader hanging", {}, [0, 0, 0, 0]),
+        ("restarting follower leader", {}, [1, 0, 0, 0]),
+        ("leader restarting follower", {}, [0, 2, 1, 1]),
+        ("restarting leader follower", {"spares_leader": False}, [1, 1, 1, 1]),
+    ],
 )
-async def test_a_reader_leaves_the_leader_only_if_asked_and_if_a_follower_serves(spares_leader, follower_serves, nodes):
-    pages = await pages_from([Node(0, True, True), Node(1, False, follower_serves)], spares_leader=spares_leader)
-    assert [(page.next_position, page.applied_position) for page in pages] == list(enumerate(nodes, 2))
+async def test_a_reader_moves_to_its_first_follower_that_is_up_to_date(states, options, nodes, monkeypatch):
+    monkeypatch.setattr(feed, "MOVE_CHECK_S", 0)
+    monkeypatch.setattr(feed, "MOVE_PAUSE_S", 0)
+    monkeypatch.setattr(feed, "PROBE_S_MAX", 0.01 if "hanging" in states else 30)
+    pages = await pages_from([Node(*one) for one in enumerate(states.split())], **{"spares_leader": True} | options)
+    assert [(page.next_position, page.next_offset) for page in pages] == list(enumerate(nodes, 2))
 
 
-async def test_a_reader_that_starts_at_the_last_node_tries_the_others_in_reverse():
-    pages = await pages_from(
-        [Node(number, number == 2, True) for number in range(3)], spares_leader=True, first_node=-1
-    )
-    assert [page.applied_position for page in pages] == [2, 1, 1, 1]
+@pytest.mark.parametrize(
+    ("check_s", "states", "nodes"),
+    [(3_600, "leader restarting", [0, 0, 0, 0]), (0, "leader restarting follower", [0, 2, 2, 2])],
+)
+async def test_a_reader_pauses_after_a_check_and_after_a_move(check_s, states, nodes, monkeypatch):
+    monkeypatch.setattr(feed, "MOVE_CHECK_S", check_s)
+    monkeypatch.setattr(feed, "PROBE_S_MAX", 30)
+    pages = await pages_from([Node(*one) for one in enumerate(states.split())], spares_leader=True)
+    assert [page.next_offset for page in pages] == nodes
 
 
 async def pages_from(nodes, **options):
@@ -77,7 +102,7 @@ async def pages_from(nodes, **options):
         port = server.add_insecure_port("127.0.0.1:0")
         channels.append(grpc.aio.insecure_channel(f"127.0.0.1:{port}", [("grpc.enable_http_proxy", 0)]))
         await server.start()
-    pages = [page async for page in Feed(channels, only_stored=True, **options)]
+    pages = [page async for page in Feed(channels, **options)]
     for channel, server in zip(channels, servers, strict=True):
         await channel.close()
         await server.stop(None)

@@ -11,6 +11,7 @@ from kibubu.feed.v1.feed_pb2 import FollowResponse, PlainPayments, Shard, TaxCol
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_CASH_IN
 
 from kibubu_client import AheadOfLogError, Client
+from kibubu_client.feed import END_OF_LOG
 from kibubu_client.taxes import Taxes
 from ussd_edge.menu.texts import Sentences
 from ussd_edge.septets import length, to_gsm
@@ -27,9 +28,6 @@ _COLUMNS = (
     "fee_minor", "payee_account", "payee_name", "payee_msisdn", "payee_language", "payee_available_minor",
     "payee_fee_minor",
 )  # fmt: skip
-
-
-_END_OF_THE_LOG = 1 << 62  # never reached, so the node only reports its own position
 
 
 class Source:
@@ -134,7 +132,7 @@ def _sentences(news: str, ending: Ending, wanted: tuple[bool, ...]) -> tuple[str
 
 async def end_of_the_log(client: Client) -> int:
     """Return the position after the last applied entry."""
-    async with contextlib.aclosing(aiter(client.pages(_END_OF_THE_LOG, transfers=False))) as pages:  # type: ignore[type-var]
+    async with contextlib.aclosing(aiter(client.pages(END_OF_LOG, transfers=False))) as pages:  # type: ignore[type-var]
         page = await anext(pages)
     return int(page.applied_position) + 1
 

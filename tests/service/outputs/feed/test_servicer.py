@@ -269,8 +269,8 @@ async def test_a_node_without_a_leader_sends_its_readers_away(books: Books, monk
     monkeypatch.setattr("node.outputs.feed.servicer.FEED_LEADERLESS_S", 0.0)
     monkeypatch.setattr(type(books.node), "status", lambda self: _leaderless())
     async with books.client() as client:
-        stub = client.pages()._stubs
-        call = next(stub).Follow(feed_pb2.FollowRequest(from_position=books.node.store.applied_position + 1))
+        stub = client.pages()._stub(0)
+        call = stub.Follow(feed_pb2.FollowRequest(from_position=books.node.store.applied_position + 1))
         with pytest.raises(grpc.aio.AioRpcError, match="has no leader"):
             await call.read()
 
@@ -335,7 +335,7 @@ async def test_readers_are_counted(books: Books, monkeypatch: pytest.MonkeyPatch
     async with books.client() as client:
         first = client.feed()
         await anext(first)
-        call = next(client.pages()._stubs).Follow(feed_pb2.FollowRequest())
+        call = client.pages()._stub(0).Follow(feed_pb2.FollowRequest())
         with pytest.raises(grpc.aio.AioRpcError) as caught:
             await call.read()
         assert caught.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
