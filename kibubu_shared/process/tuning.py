@@ -1,8 +1,9 @@
-"""Tunes a process that handles many small calls: gRPC, the garbage collector and the limit on open files."""
+"""Tunes a process that handles many small calls: gRPC, the scheduler, the garbage collector and open files."""
 
 from __future__ import annotations
 
 import atexit
+import contextlib
 import gc
 import os
 import resource
@@ -22,6 +23,18 @@ def poll_in_serving_thread() -> None:
     os.environ.setdefault(GRPC_EXPERIMENTS, POLL_IN_THE_CALLER)
 
 
+def wake_without_preempting() -> None:
+    """Make this thread, and the threads that it starts later, wait for a free core or the end of a time slice.
+
+    By default, Linux lets a woken thread take the core from the one that sent it a message. A sender that is in the
+    middle of a batch then loses its CPU caches, often while it holds the GIL that the woken thread needs. The policy
+    SCHED_BATCH prevents that, and keeps the share of CPU time. It replaces only the default policy.
+    """
+    with contextlib.suppress(OSError):  # A sandbox may forbid the call, which only costs speed.
+        if os.sched_getscheduler(0) == os.SCHED_OTHER:
+            os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
+
+
 def collect_seldom() -> None:
     """Make the garbage collector run less often. This also saves a fifth of the time of large module imports."""
     gc.set_threshold(*_COLLECT_AFTER)
@@ -38,6 +51,7 @@ def prepare_if_run_as_program() -> None:
     if sys.argv[:1] == ["-m"]:  # Python sets this while it imports the packages of the module to run.
         from kibubu_shared.process.extras import advise_instead_of_traceback
 
+        wake_without_preempting()
         start_and_exit_quickly()
         advise_instead_of_traceback()
 

@@ -12,7 +12,7 @@ import falcon.asgi
 from api_edge.limits import CONNECTIONS_MAX
 from kibubu_shared.admin.layout import LOOPBACK
 from kibubu_shared.process import http
-from kibubu_shared.process.tuning import freeze_startup_objects
+from kibubu_shared.process.tuning import freeze_startup_objects, wake_without_preempting
 
 
 class _Endpoint:
@@ -24,6 +24,7 @@ class _Endpoint:
 
 
 if __name__ == "__main__":
+    wake_without_preempting()
     app = falcon.asgi.App()
     app.add_route("/{path:path}", _Endpoint())
     freeze_startup_objects()
