@@ -12,6 +12,7 @@ from collections import OrderedDict, defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from decimal import ROUND_DOWN, Context, Decimal
+from functools import lru_cache
 from typing import NamedTuple
 
 import msgspec
@@ -23,7 +24,7 @@ from kibubu_client.currencies import CURRENCIES
 from kibubu_client.phones import normalised
 from node.ledger.records import REFERENCE_BYTES_MAX
 from node.ledger.statuses import PaymentKind, PaymentStatus
-from node.payments.kinds import KINDS, MERCHANT_KEYS, NOT_AGENTS
+from node.payments.kinds import KINDS, MERCHANT_KEYS, NOT_AGENTS, KindTerms
 from node.payments.plan import content_hash
 from node.payments.status_categories import gsma_error
 from node.products.rails.records import destinations
@@ -79,14 +80,18 @@ class Routed(NamedTuple):
         )
 
 
+@lru_cache(maxsize=256)  # An overloaded leader builds an order for each purchase that it refuses.
+def _to_partner(terms: KindTerms, partner: str) -> KindTerms:
+    return dataclasses.replace(terms, payee_system=ACCOUNT_PREFIX + partner)
+
+
 def _airtime_order(view: LedgerView, request: Request) -> Order | PaymentStatus:
     """Return the order for airtime from the number's partner. Without a route, no payee is found."""
     payment = request.payment
     plan = plan_now(view, payment.currency)
     msisdn = normalised(payment.payee, payment.currency)
     partner = plan.airtime_partner(msisdn) if plan is not None else ""
-    to_partner = dataclasses.replace(request.terms, payee_system=ACCOUNT_PREFIX + partner)
-    order = plain_orders.pay(view, replace(request, terms=to_partner))
+    order = plain_orders.pay(view, replace(request, terms=_to_partner(request.terms, partner)))
     if isinstance(order, PaymentStatus):
         return order
     order = replace(order, terms=request.terms, posting=_RESERVED)
