@@ -23,6 +23,7 @@ from kibubu_client.errors import InvalidRequestError, NotAppliedError, UnknownOu
 PAYMENTS_IN_CALL_MAX = 512
 HABITS_IN_CALL_MAX = 64
 PAYMENT_CALLS_IN_FLIGHT_MAX = 4
+INTERVAL_ROUND_TRIPS = 3  # the interval between calls for payments, within the bounds of `pace_payments`
 READ_CALLS_IN_FLIGHT_MAX = 2  # for each kind of read
 _INVALID_ARGUMENT, _DEADLINE_EXCEEDED, _RESOURCE_EXHAUSTED, _UNAVAILABLE = 3, 4, 8, 14
 _SURELY_NOT = frozenset({_RESOURCE_EXHAUSTED, _UNAVAILABLE})
@@ -44,18 +45,20 @@ class PaymentCalls(Calls):
     def __init__(self, addresses: Sequence[str], tls: TlsFiles, *, deadline_s: float = 10.0) -> None:
         super().__init__(addresses, tls, deadline_s=deadline_s)
         self._payments = self._batcher(self._send_payments, PAYMENTS_IN_CALL_MAX, PAYMENT_CALLS_IN_FLIGHT_MAX)
+        self._intervals_s = 0.0, 0.0
         self._quotes = self._batcher(self._send_quotes, PAYMENTS_IN_CALL_MAX, READ_CALLS_IN_FLIGHT_MAX)
         self._languages = self._batcher(self._send_languages, PAYMENTS_IN_CALL_MAX, READ_CALLS_IN_FLIGHT_MAX)
         self._profiles = self._batcher(self._send_profiles, PAYMENTS_IN_CALL_MAX, READ_CALLS_IN_FLIGHT_MAX)
         self._habits = self._batcher(self._send_habits, HABITS_IN_CALL_MAX, READ_CALLS_IN_FLIGHT_MAX)
         self._numbers = self._batcher(self._send_numbers, PAYMENTS_IN_CALL_MAX, READ_CALLS_IN_FLIGHT_MAX)
 
-    def pace_payments(self, interval_s: float) -> None:
-        """Send payments at most once in this interval.
+    def pace_payments(self, interval_s: float, *, interval_s_max: float = 0.0) -> None:
+        """Send payments at most once in this interval, which grows up to `interval_s_max` while responses are slow.
 
-        Each call costs the cluster a consensus round, so a busy client trades a few milliseconds for fewer rounds. A
-        payment that follows a pause is still sent at once.
+        Each call costs the cluster a consensus round, so a busy client trades latency for fewer rounds. A payment that
+        follows a pause is still sent at once.
         """
+        self._intervals_s = interval_s, interval_s_max
         self._payments.pace(interval_s)
 
     async def pay(self, request: pb.MakePaymentRequest) -> pb.Outcome:
@@ -84,7 +87,10 @@ class PaymentCalls(Calls):
             pause_s = min(2 * pause_s, PAUSE_S_MAX)
 
     async def _send_payments(self, payments: list[pb.MakePaymentRequest], left_s: float) -> list[_Item]:
+        began_s = time.monotonic()
         response = await self._payment("MakePayments", pb.MakePaymentsRequest(payments=payments), left_s)
+        shortest_s, longest_s = self._intervals_s
+        self._payments.pace(max(shortest_s, min(INTERVAL_ROUND_TRIPS * (time.monotonic() - began_s), longest_s)))
         return list(response.items)
 
     async def _payment(self, method: str, request: Message, deadline_s: float | None = None) -> Any:

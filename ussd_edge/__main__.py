@@ -20,7 +20,7 @@ from ussd_edge import workers
 from ussd_edge.app import UssdApp, watch_store
 from ussd_edge.config import EdgeConfig, load_config
 from ussd_edge.http_server import HttpServer
-from ussd_edge.limits import LEDGER_DEADLINE_S, PAYMENT_INTERVAL_S
+from ussd_edge.limits import LEDGER_DEADLINE_S, PAYMENT_INTERVAL_S, PAYMENT_INTERVAL_S_MAX
 from ussd_edge.redis_store import RedisStore
 from ussd_edge.store import EmbeddedStore, SessionStore
 
@@ -44,7 +44,7 @@ def _store(config: EdgeConfig) -> SessionStore:
 
 def _client(config: EdgeConfig) -> Client:
     client = Client(config.nodes, config.tls, deadline_s=LEDGER_DEADLINE_S)
-    client.pace_payments(PAYMENT_INTERVAL_S)
+    client.pace_payments(PAYMENT_INTERVAL_S, interval_s_max=PAYMENT_INTERVAL_S_MAX)
     return client
 
 

@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from kibubu_client import UnknownOutcomeError, business
+from kibubu_client import UnknownOutcomeError, business, payments
 from kibubu_client.batching import Batcher
 
 
@@ -169,6 +169,24 @@ async def test_submissions_are_paced_by_the_last_round_trip(monkeypatch, took_s,
     client = Mock(_call=AsyncMock(return_value=Mock(answers=[])))
     await business.BusinessCalls._send_submissions(client, [], 10)
     client._submissions.pace.assert_called_once_with(interval_s)
+
+
+@pytest.mark.parametrize(
+    ("bounds_s", "took_s", "interval_s"),
+    [
+        ((0.05, 0.1), 0.01, 0.05),
+        ((0.05, 0.1), 0.025, 0.075),
+        ((0.05, 0.1), 5, 0.1),
+        ((0.05, 0), 5, 0.05),
+        ((0, 0), 5, 0),
+    ],
+)
+async def test_slow_responses_space_out_payments_within_the_bounds(monkeypatch, bounds_s, took_s, interval_s) -> None:
+    monkeypatch.setattr(payments, "time", Mock(monotonic=Mock(side_effect=[0, took_s])))
+    client = Mock(_payment=AsyncMock(return_value=Mock(items=[])))
+    payments.PaymentCalls.pace_payments(client, bounds_s[0], interval_s_max=bounds_s[1])
+    await payments.PaymentCalls._send_payments(client, [], 10)
+    client._payments.pace.assert_called_with(pytest.approx(interval_s))
 
 
 @pytest.mark.parametrize("answers", [["a"], ["a", "b", "c"]])
