@@ -268,7 +268,7 @@ class Node:
             serving = bool(self._engine.status().leader_id)
             state = health_pb2.HealthCheckResponse.SERVING if serving else health_pb2.HealthCheckResponse.NOT_SERVING
             await self._health.set("", state)
-            await asyncio.sleep(_RATE_SAMPLE_S)
+            await background.pause(_RATE_SAMPLE_S)
 
     def _serve_metrics(self) -> MetricsPage:
         for collector in (PROCESS_COLLECTOR, PLATFORM_COLLECTOR, GC_COLLECTOR):

@@ -5,12 +5,11 @@ The ledger's clock advances only with log entries, so the leader proposes an ent
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 
 from node.consensus.contract import Consensus, ProposalOutcome
 from node.ledger.entry import encode_entry
-from node.service import sources
+from node.service import background, sources
 
 POLL_S = 0.1
 
@@ -33,7 +32,7 @@ class Expiry:
     async def run(self) -> None:
         while True:
             self.propose_if_due()
-            await asyncio.sleep(POLL_S)
+            await background.pause(POLL_S)
 
     def propose_if_due(self) -> bool:
         due_ns, now_ns = self._next_expiry_ns(), self._time_ns()

@@ -6,7 +6,6 @@ apply the previous version. The receipt key is logged only after version 4, beca
 
 from __future__ import annotations
 
-import asyncio
 import hmac
 import logging
 from collections.abc import Callable
@@ -19,6 +18,7 @@ from node.ledger import ruleset
 from node.ledger.statuses import CommandStatus
 from node.payments import receipts
 from node.payments.plan import derived_id
+from node.service.background import pause
 from node.service.fraud import thresholds
 from node.service.records.codecs import BYTES, DECIMAL, TEXT_KEY
 from node.service.records.record_type import RecordType
@@ -52,7 +52,7 @@ class RulesRunner:
     async def run(self) -> None:
         while True:
             if not await self.poll():
-                await asyncio.sleep(POLL_S)
+                await pause(POLL_S)
 
     async def poll(self) -> bool:
         """Log the next rules version or the receipt key, if one is due. Return True if the ledger accepted it."""

@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 
+TICK_S = 0.1
+
 
 def start(work: Coroutine[Any, Any, None], die: Callable[[BaseException], None]) -> asyncio.Task[None]:
     """Start a background task, and call `die` if it raises an exception.
@@ -22,8 +24,19 @@ def start(work: Coroutine[Any, Any, None], die: Callable[[BaseException], None])
     return task
 
 
+async def pause(seconds: float) -> None:
+    """Sleep until the multiple of `TICK_S` that is nearest to `seconds` from now. Shorter pauses are not rounded.
+
+    Periodic jobs then share one wake-up of the event loop, which costs more than most of their steps.
+    """
+    if seconds >= TICK_S:
+        now_s = asyncio.get_running_loop().time()
+        seconds = round((now_s + seconds) / TICK_S) * TICK_S - now_s
+    await asyncio.sleep(seconds)
+
+
 async def repeat(step: Callable[[], Awaitable[object]], pause_s: float) -> None:
-    """Call `step` repeatedly until cancelled, pausing for `pause_s` seconds after each call."""
+    """Call `step` repeatedly until cancelled, pausing for about `pause_s` seconds after each call."""
     while True:
         await step()
-        await asyncio.sleep(pause_s)
+        await pause(pause_s)

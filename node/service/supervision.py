@@ -23,7 +23,7 @@ from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.tiers import DAY_S, NS
 from node.payments.document_rules import parse_toml
 from node.payments.tariff_changes import Changes
-from node.service import sources
+from node.service import background, sources
 from node.service.rpc.errors import NotAppliedError, ServiceError
 from node.service.settings.documents import DocumentChanges
 from node.storage.archive.catalog import ArchiveError
@@ -41,7 +41,7 @@ T = TypeVar("T")
 
 
 class Job(NamedTuple):
-    """A step that is repeated for the life of the node, and the time between two steps."""
+    """A step that is repeated for the life of the node, and the approximate time between two steps."""
 
     poll: Callable[[], Awaitable[object]]
     poll_s: float
@@ -100,7 +100,7 @@ class JobState:
                 if job.polls_while_paused or not self.is_paused():
                     await job.poll()
                 self.step_began_s = None
-                await asyncio.sleep(job.poll_s)
+                await background.pause(job.poll_s)
                 self.step_began_s = sources.monotonic()
             self.step_began_s = None
 

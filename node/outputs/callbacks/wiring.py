@@ -13,13 +13,14 @@ from node.outputs.callbacks.dispatch import CallbackContext, CallbackMetrics, Di
 from node.outputs.callbacks.records import Registrations
 from node.outputs.callbacks.servicer import CallbacksServicer
 from node.service.api_keys.keys import Keys
+from node.service.background import pause
 from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import NotAppliedError, UnknownOutcomeError
 from node.service.rpc.guard import Guard
 from node.service.rpc.raft_waits import AppliedSignal, ReadBarrier
 
-FOLLOWER_PAUSE_S = 0.25
+FOLLOWER_PAUSE_S = 0.2
 
 
 class Callbacks:
@@ -53,7 +54,7 @@ class Callbacks:
         while True:
             if term := self._shared.admission.ready_term:
                 await self._lead(term)
-            await asyncio.sleep(FOLLOWER_PAUSE_S)
+            await pause(FOLLOWER_PAUSE_S)
 
     async def _lead(self, term: int) -> None:
         self._dispatch = Dispatcher(self._shared, term)
