@@ -21,7 +21,7 @@ GRAMMARS = SHORT, MPESA = "short", "mpesa"
 _CURRENCY_SIGNS = {"KES": "Ksh", "UGX": "USh", "TZS": "TSh", "ZAR": "R", "USD": "$"}
 _CLOCK_OF_24_HOURS = frozenset({"fr", "pt"})
 _MINUTE_NS = 60 * 1_000_000_000
-_PLAIN = "".join(BASIC).encode("ascii", "ignore")
+_IS_PLAIN = bytes([chr(code) in BASIC for code in range(256)])  # a table for `bytes.translate`
 _CALL_US, _GO_TO_AN_AGENT = N_("Call us: {number}."), N_("Go to an agent.")
 
 
@@ -114,7 +114,7 @@ def is_within(text: str, septets_max: int) -> bool:
     """Return whether the text fits without conversion and is ASCII of one septet a character, as nearly all messages
     are.
     """
-    return len(text) <= septets_max and text.isascii() and not text.encode().translate(None, _PLAIN)
+    return len(text) <= septets_max and text.isascii() and 0 not in text.encode().translate(_IS_PLAIN)
 
 
 def joined(*sentences: str) -> str:

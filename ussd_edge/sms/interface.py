@@ -38,7 +38,7 @@ class SmsRefusedError(SmsError):
     """The gateway will never accept this number or this message."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True, unsafe_hash=True)  # Never changed, but a frozen dataclass takes three times as long to build.
 class Sms:
     id: str  # position.offset.party, which a gateway can use to skip duplicates
     msisdn: str  # E.164 digits without +
