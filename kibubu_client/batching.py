@@ -37,7 +37,8 @@ class Batcher(Generic[Ask, Answer]):
         self._tasks: set[asyncio.Task[None]] = set()
         self._with_reason: set[asyncio.Task[None]] = set()
         self._flush_is_due = False
-        self.interval_s = 0.0  # the minimum time between two flushes; full batches are not delayed
+        # The minimum time between two flushes. A full batch skips the wait, but does not end a wait that has begun.
+        self.interval_s = 0.0
         self._flushed_at_s = -math.inf
 
     def submit(self, ask: Ask, *, weight: int = 1, ends_batch: bool = False) -> asyncio.Future[Answer]:
