@@ -43,7 +43,7 @@ METRICS_CALL_S_MAX = 5.0  # the time allowed for a scraper's request to arrive
 class MetricsPage:
     def __init__(self, registry: CollectorRegistry, others: Pages = NO_PAGES) -> None:
         self._others = others
-        # A page has only tens of kilobytes, and compressing it would add a fifth to the cost of a scrape.
+        # A page has only tens of kilobytes, and compressing it would take a sixth of a scrape's CPU time.
         self._page = prometheus_client.make_wsgi_app(registry, disable_compression=True)
         self._collecting = threading.Lock()
         self._is_closed = False

@@ -25,9 +25,10 @@ def start(work: Coroutine[Any, Any, None], die: Callable[[BaseException], None])
 
 
 async def pause(seconds: float) -> None:
-    """Sleep until the multiple of `TICK_S` that is nearest to `seconds` from now. Shorter pauses are not rounded.
+    """Sleep until the multiple of `TICK_S` that is nearest to `seconds` from now.
 
-    Periodic jobs then share one wake-up of the event loop, which costs more than most of their steps.
+    Periodic jobs then share one wake-up of the event loop, which costs more than most of their steps. A pause below
+    `TICK_S` is not rounded, because it could become zero.
     """
     if seconds >= TICK_S:
         now_s = asyncio.get_running_loop().time()
