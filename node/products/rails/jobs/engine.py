@@ -61,10 +61,6 @@ _Claimed = tuple[list[Standing], list[Standing]]  # to send, and to query
 _Pending = Reserved | int  # a payment as the log shows it, or its ID
 
 
-def _stopped(progress: outgoing.Progress) -> outgoing.Progress:
-    return replace(progress, state=OutgoingState.FAILED, send_time_ns=0, detail=_STOPPED)
-
-
 async def _shielded(work: Awaitable[T]) -> T:
     """Finish the work even if the caller gives up. `asyncio.shield` would then log a lost leadership as an error."""
     task = asyncio.ensure_future(work)
@@ -281,10 +277,9 @@ class OutgoingEngine:
         versions = {one.payment.key: one.version for one in sends}
 
         def withdraw(transaction: Transaction, payment: Outgoing) -> None:
-            progress = transaction.read_or_empty(PROGRESS, payment.key)
             # A newer version means that a retry may have returned the payment.
-            if transaction.version(PROGRESS, payment.key) == versions[payment.key]:
-                transaction.put(PROGRESS, payment.key, _stopped(progress))
+            if (standing := self._read(transaction, payment)).version == versions[payment.key]:
+                booking.refund_unsent(self._view, transaction, standing, _STOPPED)
 
         # A freeze that was on its way into the log has been applied by now.
         while late := self._stopped_among([one.payment for one in sends]):
@@ -358,7 +353,7 @@ class OutgoingEngine:
             if restore and settling.stop_repeat(self._view, transaction, standing):
                 return
             if payment.payment_id in stopped:
-                transaction.put(PROGRESS, payment.key, _stopped(standing.progress))
+                booking.refund_unsent(self._view, transaction, standing, _STOPPED)
             else:
                 intended.append(sending(standing))
                 transaction.put(PROGRESS, payment.key, intended[-1].progress)
@@ -559,8 +554,7 @@ class OutgoingEngine:
         def end(transaction: Transaction, payment: Outgoing) -> None:
             standing = self._read(transaction, payment)
             if standing.may_be_sent and not settling.stop_repeat(self._view, transaction, standing):
-                failed = replace(standing.progress, state=OutgoingState.FAILED, detail=reason)
-                transaction.put(PROGRESS, payment.key, failed)
+                booking.refund_unsent(self._view, transaction, standing, reason)
 
         await self.catch_up()
         await self._write(author, [payment], end)
@@ -593,13 +587,12 @@ class OutgoingEngine:
         self._overdue_check_ns = now_ns + OVERDUE_CHECK_NS if len(overdue) < BATCH_MAX else 0
 
         def flag(transaction: Transaction, payment: Outgoing) -> None:
-            if is_overdue(standing := self._read(transaction, payment)):
-                flagged = replace(standing.progress, state=OutgoingState.NEEDS_REVIEW)
-                if standing.may_be_sent:  # No partner has seen it, so staff would have nothing to find out.
-                    if settling.stop_repeat(self._view, transaction, standing):
-                        return
-                    flagged = replace(flagged, state=OutgoingState.FAILED, detail=_NOT_SENT)
-                transaction.put(PROGRESS, payment.key, flagged)
+            if not is_overdue(standing := self._read(transaction, payment)):
+                return
+            if not standing.may_be_sent:  # Staff have nothing to find out about a payment that no partner has seen.
+                transaction.put(PROGRESS, payment.key, replace(standing.progress, state=OutgoingState.NEEDS_REVIEW))
+            elif not settling.stop_repeat(self._view, transaction, standing):
+                booking.refund_unsent(self._view, transaction, standing, _NOT_SENT)
 
         await self._write(_NODE, overdue, flag)
 

@@ -1,8 +1,9 @@
 """The replicated state of an outgoing payment, how a partner's report changes it, and its index by reference.
 
-A payment without a `Progress` record is only reserved. A partner's final answer forms one atomic group with the end of
-the reservation. If that group is refused, or if staff or a time-out decide, the booking follows in a later entry. Every
-write replaces the version that was read, so of two competing claims, reports or resolutions, only the first counts.
+A payment without a `Progress` record is only reserved. A final state forms one atomic group with the end of the
+reservation. The booking follows in a later entry if the ledger refuses a partner's answer together with its transfers,
+if staff resolve a review, or if a payment repeats one that a restore has lost. Every write replaces the version that
+was read, so of two competing claims, reports or resolutions, only the first counts.
 
 A final state never changes. What a partner reports afterwards goes into a `FollowUp` record. These are rare, so a new
 leader can read all of them.

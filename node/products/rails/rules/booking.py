@@ -19,10 +19,11 @@ from msgspec.structs import replace
 
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.records import TRANSFER_WORDS, Records, TransferFlag
+from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import TransferCode
 from node.payments.plan import LEGS_MAX, Leg, derived_id, pack_chain
 from node.products.rails.records import outgoing
-from node.products.rails.records.outgoing import FOLLOW_UP, Outgoing, OutgoingState, Progress, Standing
+from node.products.rails.records.outgoing import FOLLOW_UP, PROGRESS, Outgoing, OutgoingState, Progress, Standing
 from node.service.payments.history import end_id, id_of, payment_id_of, receipt_text
 from node.service.payments.named_taxes import tax_name
 from node.service.payments.stored import StoredPayments
@@ -58,6 +59,14 @@ def pack_end(view: LedgerView, payment: Outgoing, final: Progress) -> bytes:
     """Return the transfers that post or void a payment's reservation, and that book its discount."""
     ends = _pack_ends(payment, final, view.history.end_attempt(payment.stored_id))
     return ends + _pack_discount(view, payment, final)
+
+
+def refund_unsent(view: LedgerView, transaction: Transaction, standing: Standing, reason: str) -> None:
+    """End a payment that no partner has received. While an older node remains, the void follows in a later entry."""
+    failed = replace(standing.progress, state=OutgoingState.FAILED, send_time_ns=0, detail=reason)
+    transaction.put(PROGRESS, standing.payment.key, failed)
+    if standing.is_reserved and view.store.rules >= ATOMIC_GROUPS:
+        transaction.transfers = pack_end(view, standing.payment, failed)
 
 
 def pack_each_end(view: LedgerView, ended: Sequence[Standing]) -> bytes:

@@ -255,9 +255,7 @@ async def outgoing_payments(bank: Watched) -> None:
         "ProposeResolution", "finance/juma", payment_id=payment_id, resolution="RESOLUTION_REFUND", reason="x"
     )
     unsent = await bank.pay(kind=payments_pb2.PAYMENT_KIND_BUY_AIRTIME, payee="0712000008")
-    await bank.write(
-        "CancelOutgoingPayment", "care/juma", payment_id=await bank.id_of(unsent.receipt), reason="x", follow_ups=1
-    )
+    await bank.write("CancelOutgoingPayment", "care/juma", payment_id=await bank.id_of(unsent.receipt), reason="x")
     incoming_id = await payment_in_suspense(bank, bank.business.parts)
     await bank.write("ProposeAllocation", "finance/juma", incoming_id=incoming_id, reason="x")
     await bank.write("ProposeIncomingResolution", "finance/juma", **await closing_a_review(bank.business.parts))

@@ -1,4 +1,4 @@
-"""A partner's final answer and its transfers are one atomic group."""
+"""A payment's final state and its transfers are one atomic group."""
 
 import asyncio
 import gc
@@ -13,6 +13,7 @@ from node.ledger.columns import AccountFlag
 from node.products.rails.records import outgoing
 from tests.service.one_node import raw
 from tests.service.products.rails.exchange import PRICE_MINOR, Exchange
+from tests.service.street import AbortedError
 
 
 @pytest.fixture
@@ -29,6 +30,43 @@ async def test_final_answer_is_booked_in_its_own_entry_once_all_nodes_can(node, 
     before = node.proposed
     assert await exchange.report(1, pb.OUTCOME_SETTLED, discount_minor=200) == pb.STATE_SETTLED
     assert (node.proposed - before, exchange.money()) == (entries, (PRICE_MINOR, PRICE_MINOR - 200))
+
+
+async def claim_while_frozen(exchange):
+    exchange.node.set_flags(exchange.accounts["wanjiku"], AccountFlag.FROZEN)
+    await exchange.claim()
+
+
+async def cancel(exchange):
+    await exchange.call("CancelOutgoingPayment", "care/juma", payment_id=raw(1), reason="Typo")
+
+
+async def time_out(exchange):
+    await exchange.wait(86_400)
+
+
+@pytest.mark.parametrize("end", [claim_while_frozen, cancel, time_out])
+@pytest.mark.parametrize(("rules", "entries"), [(ruleset.NEWEST, 1), (ruleset.SAFEGUARDS, 2)])
+async def test_unsent_payment_is_refunded_in_the_entry_that_ends_it_once_all_nodes_can(node, end, rules, entries):
+    exchange = Exchange(node)
+    node.put_rules(rules)
+    await exchange.buy(1)
+    before = node.proposed
+    await end(exchange)
+    await exchange.engine.poll()
+    assert (node.proposed - before, exchange.money()) == (entries, (0, 0))
+    assert (await exchange.shown(1)).state == pb.STATE_FAILED
+
+
+async def test_cancellation_that_a_claim_overtakes_moves_no_money(node):
+    exchange = Exchange(node)
+    await exchange.buy(1)
+    overtake_next_entry(exchange, outgoing.OutgoingState.SENDING, send_time_ns=exchange.leader.now_ns)
+    with pytest.raises(AbortedError, match="may have received"):
+        await cancel(exchange)
+    assert exchange.money() == (PRICE_MINOR, 0)
+    assert await exchange.report(1, pb.OUTCOME_SETTLED) == pb.STATE_SETTLED
+    assert exchange.money() == (PRICE_MINOR, PRICE_MINOR)
 
 
 async def test_refused_discount_does_not_keep_the_payer_waiting(node, exchange):
@@ -52,11 +90,12 @@ async def test_write_that_fails_after_its_caller_gave_up_logs_nothing(exchange, 
     assert not caplog.records
 
 
-def overtake_next_entry(exchange, state):
+def overtake_next_entry(exchange, state, **changes):
     node, propose, key = exchange.node, exchange.node.propose, outgoing.find_outgoing(exchange.leader.view, 1).key
 
     def write_first(data, callback):
-        node.propose, progress = propose, replace(outgoing.PROGRESS.read(node.store, key), state=state)
+        progress = replace(outgoing.PROGRESS.read_or_empty(node.store, key), state=state, **changes)
+        node.propose = propose
         node.command(put_document=outgoing.PROGRESS.put(key, progress).put_document)
         propose(data, callback)
 
