@@ -91,10 +91,10 @@ def followers_stopped(layout: Layout, leader: str) -> Iterator[None]:
             processes.resume(layout.pid_file(node_id))
 
 
-@pytest.fixture(scope="module")
-def patient_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Layout]:
+@pytest.fixture
+def patient_cluster(tmp_path: Path) -> Iterator[Layout]:
     """A cluster whose leader keeps accepting calls while its followers are stopped, however slowly the calls arrive."""
-    layout = Layout(home=tmp_path_factory.mktemp("patient"), port_base=free_port_base())
+    layout = Layout(home=tmp_path, port_base=free_port_base())
     prepare(layout)
     for node_id in layout.node_ids:
         with layout.config_file(node_id).open("a", encoding="utf-8") as file:
@@ -113,7 +113,7 @@ def patient_operator(patient_cluster: Layout) -> Iterator[Caller]:
         yield caller
 
 
-def test_a_full_queue_refuses_at_once_and_surely(patient_cluster: Layout, patient_operator: Caller) -> None:
+def test_a_full_queue_refuses_calls_and_applies_none(patient_cluster: Layout, patient_operator: Caller) -> None:
     """Calls are refused while nothing can be committed. What was refused is nowhere, and can be sent again."""
     cluster, operator, size, too_many = patient_cluster, patient_operator, TRANSFERS_IN_CALL_MAX, 6
     leader, accounts = find_leader(operator, cluster), parties(operator)
@@ -132,9 +132,8 @@ def test_a_full_queue_refuses_at_once_and_surely(patient_cluster: Layout, patien
     assert all(is_there(operator, one) for one in refused)
 
 
-def test_one_connection_has_so_many_streams_and_no_more(patient_cluster: Layout, patient_operator: Caller) -> None:
+def test_one_connection_has_so_many_streams_and_no_more(cluster: Layout, operator: Caller) -> None:
     """The calls beyond them wait at their client; those of other connections are served meanwhile."""
-    cluster, operator = patient_cluster, patient_operator
     leader, accounts = find_leader(operator, cluster), parties(operator)
     with connection(cluster, leader) as greedy, connection(cluster, leader) as modest:
         with followers_stopped(cluster, leader):
