@@ -245,6 +245,15 @@ class OutgoingEngine:
         are_accepted = await _shielded(submit() if author in (_CONNECTOR, _NODE) else for_same_actor(submit))
         return set(compress(changes, are_accepted)), all(are_accepted)
 
+    async def _write_with_retries(
+        self, author: str, payments: Sequence[Outgoing], change: Callable[[Transaction, Outgoing], None]
+    ) -> None:
+        """Repeat `_write` after a refusal, because another refused group may have used up the IDs of a void."""
+        for _ in range(CONFLICTS_MAX):
+            _, is_complete = await self._write(author, payments, change)
+            if is_complete:
+                return
+
     # --- the connectors' calls ----------------------------------------------------------------------------------------
 
     async def claim(self, capacities: Sequence[pb.Capacity], claim_id: str = "") -> _Claimed:
@@ -285,7 +294,7 @@ class OutgoingEngine:
         while late := self._stopped_among([one.payment for one in sends]):
             sends = [one for one in sends if one.payment.payment_id not in late]
             with suppress(ServiceError):  # They then stay reserved, like any payment whose claim was lost.
-                await self._write(_NODE, [*late.values()], withdraw)
+                await self._write_with_retries(_NODE, [*late.values()], withdraw)
         now_ns = self._view.time_ns()
         queries = [one for c in capacities for one in self.schedule.lease_queries(c.partner, c.queries_max, now_ns)]
         return sends, queries
@@ -557,7 +566,7 @@ class OutgoingEngine:
                 booking.refund_unsent(self._view, transaction, standing, reason)
 
         await self.catch_up()
-        await self._write(author, [payment], end)
+        await self._write_with_retries(author, [payment], end)
         after = outgoing.standing_of(self._store, payment)
         if after.needs_booking:  # In its own task, so that the audit log does not name this person for other payments.
             await _shielded(self._book())
@@ -589,10 +598,11 @@ class OutgoingEngine:
         def flag(transaction: Transaction, payment: Outgoing) -> None:
             if not is_overdue(standing := self._read(transaction, payment)):
                 return
-            if not standing.may_be_sent:  # Staff have nothing to find out about a payment that no partner has seen.
+            if standing.may_be_sent:  # No partner has seen it, so staff would have nothing to find out.
+                if not settling.stop_repeat(self._view, transaction, standing):
+                    booking.refund_unsent(self._view, transaction, standing, _NOT_SENT)
+            else:
                 transaction.put(PROGRESS, payment.key, replace(standing.progress, state=OutgoingState.NEEDS_REVIEW))
-            elif not settling.stop_repeat(self._view, transaction, standing):
-                booking.refund_unsent(self._view, transaction, standing, _NOT_SENT)
 
         await self._write(_NODE, overdue, flag)
 

@@ -2,8 +2,8 @@
 
 A payment without a `Progress` record is only reserved. A final state forms one atomic group with the end of the
 reservation. The booking follows in a later entry if the ledger refuses a partner's answer together with its transfers,
-if staff resolve a review, or if a payment repeats one that a restore has lost. Every write replaces the version that
-was read, so of two competing claims, reports or resolutions, only the first counts.
+if staff resolve a review, if a payment repeats one that a restore has lost, or while an older node remains. Every write
+replaces the version that was read, so of two competing claims, reports or resolutions, only the first counts.
 
 A final state never changes. What a partner reports afterwards goes into a `FollowUp` record. These are rare, so a new
 leader can read all of them.

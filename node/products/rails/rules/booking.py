@@ -65,8 +65,8 @@ def refund_unsent(view: LedgerView, transaction: Transaction, standing: Standing
     """End a payment that no partner has received. While an older node remains, the void follows in a later entry."""
     failed = replace(standing.progress, state=OutgoingState.FAILED, send_time_ns=0, detail=reason)
     transaction.put(PROGRESS, standing.payment.key, failed)
-    if standing.is_reserved and view.store.rules >= ATOMIC_GROUPS:
-        transaction.transfers = pack_end(view, standing.payment, failed)
+    if view.store.rules >= ATOMIC_GROUPS:
+        transaction.transfers += pack_end(view, standing.payment, failed)
 
 
 def pack_each_end(view: LedgerView, ended: Sequence[Standing]) -> bytes:

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from msgspec.structs import replace
-
 from node.ledger.statuses import TransferCode
 from node.products.rails.records import outgoing
-from node.products.rails.records.outgoing import PROGRESS, OutgoingState
 from node.products.rails.rules import booking, books, settling
 from node.service.payments import waits
 from node.service.payments.view import LedgerView
@@ -37,7 +34,5 @@ def cancel_in(view: LedgerView, transaction: Transaction, stored: StoredPayment)
     standing = outgoing.standing_of(view.store, payment, transaction)
     if not standing.may_be_sent or settling.is_repeat(view.store, payment):
         return False
-    failed = replace(standing.progress, state=OutgoingState.FAILED, detail=REPORTED)
-    transaction.put(PROGRESS, payment.key, failed)
-    transaction.transfers += booking.pack_end(view, payment, failed)
+    booking.refund_unsent(view, transaction, standing, REPORTED)
     return True

@@ -10,7 +10,10 @@ from msgspec.structs import replace
 
 from node.ledger import ruleset
 from node.ledger.columns import AccountFlag
+from node.ledger.entry import encode_entry
 from node.products.rails.records import outgoing
+from node.products.rails.rules import booking
+from node.service.approvals.proposals import ids_used_up
 from tests.service.one_node import raw
 from tests.service.products.rails.exchange import PRICE_MINOR, Exchange
 from tests.service.street import AbortedError
@@ -67,6 +70,34 @@ async def test_cancellation_that_a_claim_overtakes_moves_no_money(node):
     assert exchange.money() == (PRICE_MINOR, 0)
     assert await exchange.report(1, pb.OUTCOME_SETTLED) == pb.STATE_SETTLED
     assert exchange.money() == (PRICE_MINOR, PRICE_MINOR)
+
+
+async def freeze_during_claim(exchange):
+    node, propose = exchange.node, exchange.node.propose
+
+    def freeze_first(data, callback):
+        node.propose = propose
+        node.set_flags(exchange.accounts["wanjiku"], AccountFlag.FROZEN)
+        propose(data, callback)
+
+    node.propose = freeze_first
+    assert await exchange.claim() == []
+
+
+@pytest.mark.parametrize("end", [freeze_during_claim, cancel])
+async def test_unsent_payment_is_refunded_although_another_group_uses_up_the_ids_of_its_void(node, end, monkeypatch):
+    exchange, pack_end = Exchange(node), booking.pack_end
+    await exchange.buy(1)
+
+    def overtaken(*arguments):
+        monkeypatch.setattr(booking, "pack_end", pack_end)
+        node.write(encode_entry(exchange.leader.now_ns, transfers=ids_used_up(void := pack_end(*arguments))))
+        return void
+
+    monkeypatch.setattr(booking, "pack_end", overtaken)
+    await end(exchange)
+    assert booking.pack_end is pack_end
+    assert (exchange.money(), (await exchange.shown(1)).state) == ((0, 0), pb.STATE_FAILED)
 
 
 async def test_refused_discount_does_not_keep_the_payer_waiting(node, exchange):
