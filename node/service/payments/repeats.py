@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import cached_property
 from itertools import islice
-from typing import Any
 
 import numpy as np
 import numpy.typing as npt
@@ -18,8 +17,8 @@ from kibubu.payments.v1 import payments_pb2
 from node.ledger import layout
 from node.ledger.columns import AccountKind, Column
 from node.ledger.features import COUNT_1H, IN, OUT
-from node.ledger.history import AppliedBatch, Int64s
-from node.ledger.records import asked_id, reference_of
+from node.ledger.history import Int64s
+from node.ledger.records import asked_id
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.ledger.tiers import NS
 from node.ledger.usage import LAST_OUT
@@ -27,9 +26,9 @@ from node.service.accounts.sub_accounts import OWN_MOVE
 from node.service.limits import NAMES_REMEMBERED_MAX, REPEAT_WALK_MAX, REPEAT_WINDOW_S, REPEAT_WINDOW_S_MAX
 from node.service.payments.history import PaymentHistory, id_of, receipt_text, whole_reference
 from node.service.payments.order import Order
+from node.service.payments.repeat_index import RepeatIndex
 from node.service.records.codecs import DECIMAL, NUMBER_KEY
 from node.service.records.record_type import RecordType
-from node.storage.batch_codec import open_batch
 from node.storage.books.ledger_store import LedgerStore, StoredPayment, StoredTransfer
 
 RepeatKey = tuple[int, int, int]  # Payer, payee and amount.
@@ -43,10 +42,6 @@ It has the same GSMA code, and is never logged for another reason.
 _CUSTOMER, _REFUND = int(AccountKind.CUSTOMER), PaymentKind.REFUND
 # These kinds cannot be paid twice, or have their own duplicate check and nobody who could confirm a repeat.
 _NOT_CHECKED = frozenset({PaymentKind.REVERSAL, PaymentKind.REDEEM_VOUCHER, PaymentKind.BULK_PAYOUT})
-SLOT_BITS = 21  # The index takes 24 MB. At 2,000 payments a second, five minutes fill a quarter of it.
-CATCH_UP_ENTRIES_MAX, CATCH_UP_BYTES_MAX = 128, 4 << 20  # For each look-up, which blocks the event loop.
-_WORD = (1 << 64) - 1
-_MIX = 0x9E37_79B9_7F4A_7C15
 
 
 def bill_account(reference: str) -> str:
@@ -170,65 +165,3 @@ class Repeats:
 def _is_between(transfer: StoredTransfer, order: Order) -> bool:
     sides = int(transfer.record["debit_account"]), int(transfer.record["credit_account"])
     return (sides[::-1] if order.terms.moves_to_payer else sides) == (order.payer_account, order.payee_account)
-
-
-def _slot(payer: Any, payee: Any, amount_minor: Any) -> Any:
-    """Hash integers or uint64 arrays to slots."""
-    return (((payer * _MIX + payee) * _MIX + amount_minor) * _MIX & _WORD) >> (64 - SLOT_BITS)
-
-
-class RepeatIndex:
-    """A fixed-size hash table of the newest payment by payer, payee and amount, for use on one thread.
-
-    It saves nearly every quote a scan of the payer's history, which is needed only if the index is unsure. It fills
-    itself from the log on demand, so a new leader needs nothing from the old one.
-    """
-
-    def __init__(self, store: LedgerStore) -> None:
-        self._store = store
-        self._seconds = np.zeros(1 << SLOT_BITS, np.uint32)
-        self._references = np.zeros(1 << SLOT_BITS, np.int64)
-        self._next_position = 0
-        self._from_ns = self._until_ns = 0  # The index holds all payments between these times.
-
-    def newest(self, payer: int, payee: int, amount_minor: int, since_ns: int) -> int | None:
-        """Return 0 if there was certainly no such payment since `since_ns`, or None if that is unknown.
-
-        Otherwise return the reference of the first leg of the newest such payment, or of a later one in the same slot.
-        """
-        if not self._catch_up(since_ns):
-            return None
-        slot = _slot(payer, payee, amount_minor)
-        if self._seconds.item(slot) >= since_ns // NS:
-            return int(self._references[slot])
-        return 0 if self._from_ns <= since_ns else None
-
-    def lacks(self, keys: Int64s, since_ns: int) -> npt.NDArray[np.bool_]:
-        if not self._catch_up(since_ns) or self._from_ns > since_ns:
-            return np.zeros(len(keys), np.bool_)
-        is_old: npt.NDArray[np.bool_] = self._seconds[_slot(*keys.view(np.uint64).T)] < since_ns // NS
-        return is_old
-
-    def _catch_up(self, since_ns: int) -> bool:
-        applied = self._store.applied_position
-        if self._next_position > applied:
-            return True
-        is_far_behind = applied - self._next_position >= CATCH_UP_ENTRIES_MAX and self._until_ns < since_ns
-        if is_far_behind or not self._next_position:
-            self._next_position, self._from_ns = self._store.position_at(since_ns), since_ns
-        last = min(applied, self._store.stored_from(self._next_position) + CATCH_UP_ENTRIES_MAX - 1)
-        for batch in self._store.export(self._next_position, last, CATCH_UP_BYTES_MAX):
-            if batch.entry:
-                self._add(batch)
-            self._next_position, self._until_ns = batch.position + 1, batch.timestamp_ns
-        return self._next_position > applied
-
-    def _add(self, batch: AppliedBatch) -> None:
-        payments = open_batch(batch).entry.payments
-        made = payments["legs"].nonzero()[0]
-        if len(made):
-            amounts = payments["amount_minor"].view(np.uint64)
-            slots = _slot(payments["payer_account"], payments["payee_account"], amounts)[made]
-            offsets = payments["first_transfer"][made].astype(np.int64)
-            self._seconds[slots] = batch.timestamp_ns // NS
-            self._references[slots] = reference_of(batch.position, 0) + offsets

@@ -9,7 +9,7 @@ from kibubu.payments.v1 import payments_pb2 as pb
 
 from node.ledger.statuses import FraudDecision
 from node.service.limits import REPEAT_WINDOW_S
-from node.service.payments import repeats
+from node.service.payments import repeat_index, repeats
 from tests.service.leader import tariffs_with_stop
 from tests.service.one_node import PIN, raw
 from tests.service.street import Kind, Street
@@ -110,7 +110,7 @@ async def test_a_part_is_not_refunded_twice(street: Street) -> None:
 async def test_an_index_that_is_full_or_behind_misses_nothing(
     street: Street, monkeypatch: pytest.MonkeyPatch, constant: str
 ) -> None:
-    monkeypatch.setattr(repeats, constant, 1)
+    monkeypatch.setattr(repeat_index, constant, 1)
     payments = [(payer, minor) for minor in (100, 200, 300) for payer in (street.me, street.shop)]
     made = [(await street.pay(payer, amount_minor=minor, refuse_repeat=True)).receipt for payer, minor in payments]
     assert all(made)
