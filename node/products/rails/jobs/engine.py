@@ -253,6 +253,7 @@ class OutgoingEngine:
             _, is_complete = await self._write(author, payments, change)
             if is_complete:
                 return
+        raise UnknownOutcomeError("other writes changed this payment at the same time; try again")
 
     # --- the connectors' calls ----------------------------------------------------------------------------------------
 

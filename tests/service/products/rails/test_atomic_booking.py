@@ -100,6 +100,23 @@ async def test_unsent_payment_is_refunded_although_another_group_uses_up_the_ids
     assert (exchange.money(), (await exchange.shown(1)).state) == ((0, 0), pb.STATE_FAILED)
 
 
+async def test_cancellation_that_is_refused_every_time_can_be_repeated(node, monkeypatch):
+    exchange, pack_end = Exchange(node), booking.pack_end
+    await exchange.buy(1)
+
+    def overtaken(*arguments):
+        node.write(encode_entry(exchange.leader.now_ns, transfers=ids_used_up(void := pack_end(*arguments))))
+        return void
+
+    with monkeypatch.context() as patch:
+        patch.setattr(booking, "pack_end", overtaken)
+        with pytest.raises(AbortedError, match="try again"):
+            await cancel(exchange)
+    assert exchange.money() == (PRICE_MINOR, 0)
+    await cancel(exchange)
+    assert (exchange.money(), (await exchange.shown(1)).state) == ((0, 0), pb.STATE_FAILED)
+
+
 async def test_refused_discount_does_not_keep_the_payer_waiting(node, exchange):
     node.set_flags(exchange.accounts["fees"], AccountFlag.FROZEN)
     assert await exchange.report(1, pb.OUTCOME_SETTLED, discount_minor=200) == pb.STATE_SETTLED
