@@ -22,7 +22,7 @@ _MIX = 0x9E37_79B9_7F4A_7C15
 def _slot_and_tag(payer: Any, payee: Any, amount_minor: Any) -> tuple[Any, Any]:
     """Hash integers or uint64 arrays.
 
-    The shift makes the hash non-linear. Without it, two runs of consecutive accounts that collide once always collide.
+    The shift makes the hash non-linear. With a linear hash, payments of consecutive accounts collide in long bursts.
     """
     linear = ((payer * _MIX + payee) * _MIX + amount_minor) * _MIX & _WORD
     mixed = (linear ^ linear >> 32) * _MIX & _WORD
@@ -47,8 +47,9 @@ class RecentKeys:
         slots, tags = _slot_and_tag(*keys.view(np.uint64).T)
         taken = slots[self._tags[slots] != tags]
         self._displaced_times_s[taken] = self._times_s[taken]
+        # If rows share a slot, numpy keeps the last one, which is the newest. It displaces the others.
         self._tags[slots], self._times_s[slots], self._references[slots] = tags, time_s, references
-        self._displaced_times_s[slots[self._tags[slots] != tags]] = time_s  # by a later row of this call
+        self._displaced_times_s[slots[self._tags[slots] != tags]] = time_s
 
     def newest(self, payer: int, payee: int, amount_minor: int, since_s: int) -> int:
         """Return 0 if the key was certainly not paid since `since_s`, or else the newest reference in its slot."""
@@ -59,7 +60,9 @@ class RecentKeys:
     def lacks(self, keys: Int64s, since_s: int) -> npt.NDArray[np.bool_]:
         """Return for each row whether its key was certainly not paid since `since_s`."""
         slots, tags = _slot_and_tag(*keys.view(np.uint64).T)
-        return np.where(self._tags[slots] == tags, self._times_s[slots], self._displaced_times_s[slots]) < since_s
+        times_s = np.where(self._tags[slots] == tags, self._times_s[slots], self._displaced_times_s[slots])
+        is_old: npt.NDArray[np.bool_] = times_s < since_s
+        return is_old
 
 
 class RepeatIndex:

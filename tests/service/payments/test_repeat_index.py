@@ -9,13 +9,16 @@ from node.service.payments.repeat_index import RecentKeys
 NOW_S = 1_800_000_000
 
 
+@pytest.mark.parametrize("tags", [2, 1 << 16])
 @pytest.mark.parametrize("slot_bits", [1, 4, 8])
-def test_no_key_is_missed_however_crowded_the_table_is(monkeypatch, slot_bits):
+def test_no_key_is_missed_however_crowded_the_table_is(monkeypatch, slot_bits, tags):
+    hashed = repeat_index._slot_and_tag
+    monkeypatch.setattr(repeat_index, "_slot_and_tag", lambda *key: (hashed(*key)[0], hashed(*key)[1] % tags))
     monkeypatch.setattr(repeat_index, "SLOT_BITS", slot_bits)
     random, table, paid = np.random.default_rng(slot_bits), RecentKeys(), {}
-    for second in range(1, 100):
-        keys = random.integers(1, 5, (random.integers(1, 6), 3))
-        references = second * 10 + np.arange(len(keys))
+    for entry in range(1, 100):
+        second, keys = entry // 2, random.integers(1, 5, (random.integers(1, 6), 3))
+        references = entry * 10 + np.arange(len(keys))
         table.add(keys, references, NOW_S + second)
         for key, reference in zip(keys.tolist(), references.tolist(), strict=True):
             paid[tuple(key)] = NOW_S + second, reference
