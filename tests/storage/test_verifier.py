@@ -1,7 +1,7 @@
 """A running node's ledger is verified in a child process, which reports the same and never outlives its use."""
 
 import sys
-from contextlib import closing
+from contextlib import closing, suppress
 from subprocess import PIPE, STDOUT, Popen
 
 import msgspec
@@ -29,8 +29,12 @@ def store(tmp_path, monkeypatch, as_operator):
 
 
 def children(store):
-    found = psutil.Process().children()
-    return [one for one in found if one.status() != "zombie" and str(store.database.folder) in " ".join(one.cmdline())]
+    found = []
+    for one in psutil.Process().children():
+        with suppress(psutil.NoSuchProcess):  # A child can end after it was listed.
+            if one.status() != "zombie" and str(store.database.folder) in " ".join(one.cmdline()):
+                found.append(one)
+    return found
 
 
 def test_the_child_reports_the_same_as_the_node_also_with_an_archive(store):

@@ -27,7 +27,7 @@ PAYMENTS = 9
 def worker_of(layout):
     def find():
         children = processes.find_process(layout.pid_file(REVIEW)).children()
-        return next((one for one in children if one.status() != psutil.STATUS_ZOMBIE), None)
+        return next((one for one in children if not has_ended(one)), None)
 
     wait_for(find, 120)
     return find()

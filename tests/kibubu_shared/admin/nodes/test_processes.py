@@ -9,6 +9,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import psutil
@@ -71,7 +72,8 @@ def test_kill_takes_the_children_along(pid_file: Path) -> None:
     assert process is not None
     (grandchild,) = process.children()
     assert processes.kill(pid_file)
-    wait_for(lambda: not grandchild.is_running() or grandchild.status() == psutil.STATUS_ZOMBIE)
+    with suppress(psutil.NoSuchProcess):  # It can be reaped between the two calls.
+        wait_for(lambda: not grandchild.is_running() or grandchild.status() == psutil.STATUS_ZOMBIE)
     assert not processes.kill(pid_file)
 
 
