@@ -20,7 +20,7 @@ _MIX = 0x9E37_79B9_7F4A_7C15
 
 
 def _slot_and_tag(payer: Any, payee: Any, amount_minor: Any) -> tuple[Any, Any]:
-    """Hash integers or uint64 arrays.
+    """Hash integers or uint64 arrays to a slot and a tag, which is 16 more bits that tell a slot's keys apart.
 
     The shift makes the hash non-linear. With a linear hash, payments of consecutive accounts collide in long bursts.
     """
@@ -30,7 +30,7 @@ def _slot_and_tag(payer: Any, payee: Any, amount_minor: Any) -> tuple[Any, Any]:
 
 
 class RecentKeys:
-    """A fixed-size hash table of when each key, a payer, payee and amount, was last paid.
+    """A fixed-size hash table of when each key was last paid. A key is a payer, a payee and an amount.
 
     A look-up never misses a key, but may give a false hit. A slot holds the tag and time of its newest key, and the
     time of the newest key with another tag. So a false hit needs two recent keys in one slot, or an equal tag.
