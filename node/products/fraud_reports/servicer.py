@@ -214,14 +214,14 @@ class ReportFiling:
                 await suspense_account(store, self._parts.admission, ledger, handle, name)
             for attempts_left in reversed(range(ATTEMPTS_MAX)):
                 transaction = Transaction(store, view.time_ns(), staff or "customer")
-                position = store.applied_position
+                draft = replace(draft, read_position=store.applied_position)
                 status, report = await asyncio.to_thread(
                     self._prepare, transaction, request, settings, draft, may_hold=attempts_left > 0
                 )
                 is_duplicate = not status and not transaction.savepoint()
                 if is_duplicate or await self._commit(transaction, report):
-                    if report.has_blocked and not status and not is_duplicate:
-                        report = await self._with_late_payments(request, settings, report, position)
+                    if report.has_blocked and not status:
+                        report = await self._with_late_payments(request, settings, report)
                     return self._response(status, draft, report, is_duplicate=is_duplicate)
         raise UnknownOutcomeError(
             "the ledger refused the report, but may have blocked the wallet; retry with the same ID"
@@ -267,14 +267,22 @@ class ReportFiling:
         return not any(one.status for one in applied.commands[len(block) :])
 
     async def _with_late_payments(
-        self, request: pb.ReportFraudRequest, settings: Protection, report: FraudReport, read_position: int
+        self, request: pb.ReportFraudRequest, settings: Protection, report: FraudReport
     ) -> FraudReport:
-        """Add the payments that were applied after the report had read the wallet, but before its block."""
+        """Add the payments that were applied after the report had read the wallet, but before its block.
+
+        A retry does this too, because the first call may have been interrupted after the block.
+        """
         view, hold_ns = self._view, settings.report_hold_h * HOUR_NS
         named = await asyncio.to_thread(holds.disputed_in, view, report.account, request, report.time_ns - HOUR_NS)
-        late = cases.unreported([one for one in named if one.position > read_position], [report])
-        for _ in range(ATTEMPTS_MAX if late else 0):
+        filed_position = REPORT.at(self._store, report.number, 1).position
+        unseen = [one for one in named if report.read_position < one.position <= filed_position]
+        for _ in range(ATTEMPTS_MAX if unseen else 0):
             transaction = Transaction(self._store, view.time_ns(), "customer")
+            report = transaction.read_or_empty(REPORT, report.number)
+            late = cases.unreported(unseen, [report, *cases.made_by(self._store, report.account)])
+            if not late or report.state != pb.REPORT_STATE_OPEN:
+                break
             extended = await asyncio.to_thread(cases.extend, view, transaction, report.number, late, hold_ns)
             if await transaction.commit(self._parts.admission):
                 return extended

@@ -37,6 +37,7 @@ class FraudReport(JsonRecord, frozen=True, kw_only=True):
     request_ids: tuple[str, ...] = ()  # of the report, and then of its decisions
     account: int = 0  # the reporter's
     time_ns: int = 0
+    read_position: int = 0  # The report has seen the reporter's payments up to this log position.
     kind: int = 0  # FraudKind
     state: int = pb.REPORT_STATE_OPEN
     proof: str = ""

@@ -16,6 +16,7 @@ from node.service.accounts.customer_records import CUSTOMER, Customer, Identity
 from node.service.accounts.status import is_blocked
 from node.service.payments import waits
 from node.service.payments.fraud_reports import REPORT
+from node.service.rpc.errors import UnknownOutcomeError
 from tests.service.leader import tariffs_with_stop
 from tests.service.one_node import PIN
 from tests.service.payments.test_waits import Down
@@ -185,6 +186,30 @@ async def test_a_payment_that_overtakes_the_block_joins_the_report(bank, monkeyp
         8_000,
         [5_000, 3_000],
     )
+
+
+async def test_a_retry_adds_the_payment_that_overtook_the_block_and_no_later_one(bank, monkeypatch):
+    await bank.send(bank.me, bank.mule, 5_000)
+    commit, fields = servicer.ReportFiling._commit, {"kind": TAKEOVER, "since_s": 600, "request_id": bank.new_id()}
+
+    async def interrupted(*arguments):
+        monkeypatch.undo()
+        await bank.send(bank.me, bank.other, 3_000)
+        await commit(*arguments)
+        raise UnknownOutcomeError("leadership was lost")
+
+    monkeypatch.setattr(servicer.ReportFiling, "_commit", interrupted)
+    with pytest.raises(AbortedError, match="leadership was lost"):
+        await bank.report(**fields)
+    bank.node.set_pin(bank.me.account, PIN)
+    await bank.send(bank.me, bank.other, 1_000)
+    for _ in range(2):
+        answer = await bank.report(**fields)
+        assert (answer.duplicate, answer.disputed_minor, bank.held(bank.mule, bank.other)) == (
+            True,
+            8_000,
+            [5_000, 3_000],
+        )
 
 
 async def test_a_report_never_shortens_a_wait(bank):
