@@ -72,8 +72,8 @@ class SavingsServicer(ProductServicer, savings_pb2_grpc.SavingsServiceServicer):
 
     async def _change(self, wallet: int, terms: SavingsTerms, request: pb.ManageSavingsRequest) -> PaymentStatus:
         change_id = derived_id(int.from_bytes(request.request_id, "big"), f"savings {request.action}", wallet)
-        if self._store.remembered(change_id.to_bytes(16, "big")) is not None:
-            return OK
+        if (first := self._store.remembered(change_id.to_bytes(16, "big"))) is not None:
+            return PaymentStatus.REFUSED_BY_LEDGER if first.outcome.status else OK
         if self._store.columns.item(wallet, Column.FLAGS) & AccountFlag.FROZEN:
             return PaymentStatus.PAYER_FROZEN
         if wallet in self._changing:
@@ -83,9 +83,11 @@ class SavingsServicer(ProductServicer, savings_pb2_grpc.SavingsServiceServicer):
             return decided
         commands, notice = decided
         commands.append(NOTICE.put(wallet, notice, request_id=change_id))
+        records = sum(one.HasField("put_document") for one in commands)  # A group cannot open an account.
+        groups = [*[(1, 0)] * (len(commands) - records), (records, 0)]
         self._changing.add(wallet)
         try:
-            applied = await self._admission.submit(commands=commands)
+            applied = await self._admission.submit(commands=commands, groups=groups)
         finally:
             self._changing.discard(wallet)
         is_done = all(one.status in (CommandStatus.OK, CommandStatus.EXISTS) for one in applied.commands)

@@ -8,7 +8,7 @@ from prometheus_client import CollectorRegistry
 from fraud.ledger.replay import Replay
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.features import FEATURE_COLUMN_COUNT
-from node.products.savings import terms
+from node.products.savings import records, terms
 from node.products.savings.orders import LOCK, SAVE, WITHDRAW
 from node.service.fraud.rules import FraudRules, Listed, Rule
 from node.service.payments.pipeline import PaymentPipeline
@@ -36,6 +36,28 @@ async def saver(bank):
     assert (await bank.manage(who, "OPEN")).status_name == "ok"
     assert (await bank.move(who, SAVE, SAVED_MINOR)).status_name == "ok"
     return who
+
+
+async def test_choice_that_another_write_overtakes_sends_no_notice_and_stays_refused(bank, saver, monkeypatch):
+    node, notices = bank.town.node, records.NOTICE.version(bank.store, saver.account)
+
+    def overtaken(data, callback):
+        monkeypatch.undo()
+        node.command(put_document=records.CHOICES.put(saver.account, records.CHOICES.codec.empty()).put_document)
+        node.propose(data, callback)
+
+    submit, request_id = bank.leader.admission.submit, raw(bank.town.new_id())
+
+    async def after_the_pin(**submission):
+        if not submission.get("payments"):
+            monkeypatch.setattr(node, "propose", overtaken)
+        return await submit(**submission)
+
+    monkeypatch.setattr(bank.leader.admission, "submit", after_the_pin)
+    for _ in range(2):
+        assert (await bank.manage(saver, "DECLINE_INTEREST", request_id=request_id)).status_name == "refused_by_ledger"
+    assert records.NOTICE.version(bank.store, saver.account) == notices
+    assert (await bank.manage(saver, "DECLINE_INTEREST")).savings.declines_interest
 
 
 async def test_interest_is_paid_less_tax_and_is_no_activity(bank, saver):
