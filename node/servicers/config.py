@@ -74,6 +74,7 @@ class ConfigServicer(Servicer, config_pb2_grpc.ConfigServiceServicer):
         self._guard = guard
         self._approval_rules = MakerCheckerRules(store)
         self._proposals = Proposals(store, admission, time_ns, policies)
+        self._deciding = asyncio.Lock()  # Two approvals in one entry share request IDs, so both groups would fail.
         self._bank_references = BankReferences(store, admission, time_ns)
         self._policies = [*BUILT_IN, *policies]
         if len({one.name for one in self._policies}) < len(self._policies):
@@ -170,12 +171,13 @@ class ConfigServicer(Servicer, config_pb2_grpc.ConfigServiceServicer):
 
     @leader_only
     async def DecideProposal(self, request: pb.DecideProposalRequest, context: Any) -> pb.DecideProposalResponse:
-        await self._barrier()
-        stored = self._proposals.find(request.proposal_id)
-        if stored is None:
-            raise InvalidRequestError("proposal_id: there is no such proposal")
-        decision = Decision.of(context.auth_context(), approve=request.approve, digest=request.digest)
-        decided = await self._proposals.decide(stored, decision, self._check_approval)
+        async with self._deciding:
+            await self._barrier()
+            stored = self._proposals.find(request.proposal_id)
+            if stored is None:
+                raise InvalidRequestError("proposal_id: there is no such proposal")
+            decision = Decision.of(context.auth_context(), approve=request.approve, digest=request.digest)
+            decided = await self._proposals.decide(stored, decision, self._check_approval)
         return pb.DecideProposalResponse(proposal=decided)
 
     async def GetFraudLists(self, request: pb.GetFraudListsRequest, context: Any) -> pb.GetFraudListsResponse:

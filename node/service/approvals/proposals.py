@@ -75,6 +75,7 @@ _DAY_NS = 86_400 * 10**9
 _ID = re.compile(r"[0-9]{8}-[0-9a-f]{10}", re.ASCII)
 _APPROVE, _REFUSE = b"approve", b"refuse"
 _DECIDED = {_APPROVE: State.APPROVED, _REFUSE: State.REJECTED}
+_KNOCK_ON = ("group_failed", "linked_chain_failed")  # Another member's status names the cause.
 _ERRORS = {  # in order of precedence
     Objection.EXPIRED: f"proposal_id: the proposal expired after {EXPIRY_DAYS} days; submit it again",
     Objection.OWN_REQUEST: "proposal_id: must be approved by another person, not by its maker",
@@ -110,8 +111,6 @@ class ProposalPolicy(Policy):
     # Returns the effects of an approval if they depend on its moment. They keep the proposal's request IDs, and form
     # one atomic group. It may raise InvalidRequestError.
     complete: Callable[[LedgerStore, raft_pb2.Proposed], raft_pb2.Proposed] | None = None
-    # Whether each command stands alone, so that the approval has succeeded if the ledger accepts any of them.
-    is_batch: Callable[[raft_pb2.Proposed], bool] = lambda proposed: False
     maker_may_reject = True
 
     def find(self, store: LedgerStore, request_id: str) -> ApprovalRequest | None:
@@ -246,12 +245,13 @@ class Proposals:
         if decision.approve and policy.complete is not None:
             completed = policy.complete(self._store, stored.proposed)
             commands, transfers = completed.commands, completed.transfers
-            if commands and all(one.HasField("put_document") for one in commands):  # A group cannot change accounts.
-                groups = [(1, 0), (len(commands), len(transfers) // TRANSFER.itemsize)]  # The decision stands alone.
         if decision.approve:
             policy.check_approval(self._store, stored.proposed, self._time_ns())
             claims = [*claims_on_approval(self._store, stored.proposed), *closing_records(self._store, commands)]
             verdict, effects = _APPROVE, [*claims, *(_by_both(one, decision.person) for one in commands)]
+            # A group cannot change accounts, and the decision stands alone.
+            if policy.complete is not None and effects and all(one.HasField("put_document") for one in effects):
+                groups = [(1, 0), (len(effects), len(transfers) // TRANSFER.itemsize)]
         else:
             verdict, effects, transfers = _REFUSE, [*map(_used_up, commands)], ids_used_up(transfers)
         written = write_once(PROPOSAL, key, verdict, decision.person, PROPOSAL.name)
@@ -287,7 +287,7 @@ class Proposals:
             proposal_id=request.request_id, state=STATES[request.state_at(self._time_ns())], what=texts.what,
             digest=request.digest, maker=request.maker, propose_time_ns=request.create_time_ns, checker=request.checker,
             decide_time_ns=stored.decision.timestamp_ns if stored.decision is not None else 0,
-            outcome=self._outcome(policy, stored.proposed) if request.state is State.APPROVED else "",
+            outcome=self._outcome(stored.proposed) if request.state is State.APPROVED else "",
             kind=texts.kind, subject=texts.subject,
             float_movement=float_movement(self._store, np.frombuffer(stored.proposed.transfers, TRANSFER)),
         )  # fmt: skip
@@ -299,17 +299,16 @@ class Proposals:
             shown.rejection_reason = rejection_reason(self._store, request)
         return shown
 
-    def _outcome(self, policy: ProposalPolicy, proposed: raft_pb2.Proposed) -> str:
+    def _outcome(self, proposed: raft_pb2.Proposed) -> str:
         """Return the first ledger rule that the approved changes broke, or "ok"."""
         done = (self._store.remembered(command.request_id) for command in proposed.commands)
         broken = [one.outcome.status for one in done if one is not None and one.outcome.status is not CommandStatus.OK]
-        if broken and (len(broken) == len(proposed.commands) or not policy.is_batch(proposed)):
-            return CommandStatus(broken[0]).name.lower()
+        names = [CommandStatus(one).name.lower() for one in broken]
         for record in np.frombuffer(proposed.transfers, TRANSFER):
             found = self._store.lookup_transfer(int(record["id_hi"]) << 64 | int(record["id_lo"]))
             if found is not None and reply_status(found.outcome):
-                return status_name(reply_status(found.outcome))
-        return "ok"
+                names.append(status_name(reply_status(found.outcome)))
+        return next((one for one in names if one not in _KNOCK_ON), names[0] if names else "ok")
 
 
 def _check_role(policy: ProposalPolicy, stored: StoredProposal, decision: Decision) -> None:

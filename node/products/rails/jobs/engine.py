@@ -13,7 +13,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
-from functools import cache
+from functools import cache, partial
 from itertools import compress, islice
 from typing import TypeVar
 
@@ -146,13 +146,14 @@ class OutgoingEngine:
 
     def _add(self, news: Sequence[_Pending]) -> None:
         view, store, now_ns = self._view, self._store, self._view.time_ns()
+        partner_of = cache(partial(outgoing.partner_name, store))
         for one in news:
             try:
                 if isinstance(one, int):
                     payment = outgoing.find_outgoing(view, one)
                 else:
                     payment = outgoing.outgoing_from(
-                        view, one.record, one.legs, one.payment_reference, one.timestamp_ns
+                        store, one.record, one.legs, one.payment_reference, one.timestamp_ns, partner_of
                     )
                 if payment is not None:
                     self.schedule.update(standing := outgoing.standing_of(store, payment), now_ns)
@@ -455,9 +456,7 @@ class OutgoingEngine:
 
         def record(transaction: Transaction, payment: Outgoing) -> None:
             for report in reported[payment.payment_id][1]:
-                if (final := self._record(transaction, payment, report)) is not None and with_booking:
-                    transaction.transfers = booking.pack_end(self._view, payment, final)
-                    booking.keep_results(transaction, payment, final)
+                self._record(transaction, payment, report, with_booking=with_booking)
 
         # A follow-up is written only after the final state, so several reports on one payment need another pass.
         has_repeats = any(len(own) > 1 for _, own in reported.values())
@@ -465,8 +464,7 @@ class OutgoingEngine:
             written, is_complete = await self._write(_CONNECTOR, [one for one, _ in reported.values()], record)
             if is_complete and not (written and has_repeats):
                 return
-            # A refused transfer, such as the discount, must not keep the partner's answer out of the log.
-            with_booking = False
+            with_booking &= is_complete  # A refused transfer must not keep the partner's answer out of the log.
         raise UnknownOutcomeError("other writes changed these payments at the same time; report them again")
 
     def _reported_payment(self, report: pb.Report) -> Outgoing | None:
@@ -476,22 +474,23 @@ class OutgoingEngine:
             return None
         return payment
 
-    def _record(self, transaction: Transaction, payment: Outgoing, report: pb.Report) -> outgoing.Progress | None:
-        """Write what a report changes. If the report ends the payment, return its final state."""
+    def _record(self, transaction: Transaction, payment: Outgoing, report: pb.Report, *, with_booking: bool) -> None:
+        """Write what a report changes, and with `with_booking` also the transfers that follow from it."""
         progress = transaction.read(PROGRESS, payment.key) or outgoing.Progress(payment_id=f"{payment.payment_id:032x}")
         if self._store.generation.position and payment.kind == PaymentKind.SEND_TO_WALLET:
             # The connector reports the transfer ID first, and sends only if the payment stays in its state.
             is_unsent = report.outcome == pb.OUTCOME_UNKNOWN and not (progress.provider_reference or progress.is_final)
             reference = report.provider_reference if is_unsent else ""
             if reference and settling.stop_repeat(self._view, transaction, self._read(transaction, payment), reference):
-                return None
+                return
             if settling.is_stopped_repeat(progress) and report.detail.startswith("not sent:"):
-                return None  # This says nothing about the transfer before the restore.
+                return  # This says nothing about the transfer before the restore.
         if not progress.is_final:
             progress = outgoing.after_report(payment, progress, report)
             transaction.put_if_changed(PROGRESS, payment.key, progress)
-            return progress if progress.is_final else None
-        if PROGRESS.read(self._store, payment.key) == progress:
+            if progress.is_final and with_booking:
+                booking.add_end(self._store, transaction, payment, progress)
+        elif PROGRESS.read(self._store, payment.key) == progress:
             if report.provider_reference and not progress.provider_reference:  # Staff decided before any answer came.
                 named = replace(progress, provider_reference=outgoing.provider_reference_of(report.provider_reference))
                 transaction.put_if_changed(PROGRESS, payment.key, named)
@@ -499,11 +498,12 @@ class OutgoingEngine:
             before = transaction.read_or_empty(FOLLOW_UP, payment.key)
             if (after := outgoing.after_late_report(progress, before, report)) != before:
                 transaction.put(FOLLOW_UP, payment.key, after)
+                if with_booking:
+                    self._job.attempt(payment.name, booking.add_refund, self._view, transaction, payment)
             if progress.state is OutgoingState.SETTLED and not after.is_reversed:  # Staff may have settled it first.
                 units = outgoing.printable(report.units, outgoing.UNITS_LENGTH_MAX)
                 tokens = progress.tokens or outgoing.tokens_of(report)
                 booking.keep_tokens(transaction, payment, tokens, progress.units or units)
-        return None
 
     async def request_queries(self, requests: Sequence[pb.QueryRequest]) -> int:
         """Make the payments due for a query, and return how many were found."""
@@ -555,7 +555,7 @@ class OutgoingEngine:
             raise InvalidRequestError("payment_id: cannot be cancelled, because the partner may have received it")
 
     async def _cancel_for_payer(self, stored: StoredPayment) -> bool:
-        payment = outgoing.outgoing_of(self._view, stored)
+        payment = outgoing.outgoing_of(self._store, stored)
         return payment is not None and await self._refund(payment, "payer", "not sent: stopped by its payer")
 
     async def _refund(self, payment: Outgoing, author: str, reason: str) -> bool:
@@ -601,14 +601,14 @@ class OutgoingEngine:
                 return
             if standing.may_be_sent:  # No partner has seen it, so staff would have nothing to find out.
                 if not settling.stop_repeat(self._view, transaction, standing):
-                    booking.refund_unsent(self._view, transaction, standing, _NOT_SENT)
+                    self._job.attempt(payment.name, booking.refund_unsent, self._view, transaction, standing, _NOT_SENT)
             else:
                 transaction.put(PROGRESS, payment.key, replace(standing.progress, state=OutgoingState.NEEDS_REVIEW))
 
         await self._write(_NODE, overdue, flag)
 
     async def _book(self) -> None:
-        """End the reservations of payments in a final state, and refund those that a partner has reversed."""
+        """Book the final states and reversals that were recorded without their transfers."""
         now_ns = self._view.time_ns()
         due = [*islice((one for one in self.schedule.to_book.values() if one.book_time_ns <= now_ns), BATCH_MAX)]
         if not due:
@@ -619,9 +619,7 @@ class OutgoingEngine:
             one.payment: one.progress for one in standings if one.progress.tokens or outgoing.needs_index(one.progress)
         }
         packed = {
-            one.payment: self._job.attempt(
-                f"payment {one.payment.payment_id:032x}", booking.pack_booking, self._view, one
-            )
+            one.payment: self._job.attempt(one.payment.name, booking.pack_booking, self._view, one)
             for one in standings
             if one.needs_booking
         }

@@ -1,8 +1,8 @@
 """The replicated state of an outgoing payment, how a partner's report changes it, and its index by reference.
 
 A payment without a `Progress` record is only reserved. A final state forms one atomic group with the end of the
-reservation. The booking follows in a later entry if the ledger refuses a partner's answer together with its transfers,
-if staff resolve a review, if a payment repeats one that a restore has lost, or while an older node remains. Every write
+reservation, and so does a reversal with its refund. The booking follows in a later entry only while an older node
+remains, or if the ledger refuses the transfers of a partner's report, which must be recorded in any case. Every write
 replaces the version that was read, so of two competing claims, reports or resolutions, only the first counts.
 
 A final state never changes. What a partner reports afterwards goes into a `FollowUp` record. These are rare, so a new
@@ -13,10 +13,10 @@ from __future__ import annotations
 
 import hashlib
 import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import product
 from math import ceil
 from operator import itemgetter
@@ -118,6 +118,11 @@ class Outgoing(Struct, frozen=True, gc=False):
     destination: Destination | None  # None for airtime
     wait_s: int
 
+    @property
+    def name(self) -> str:
+        """How logs and the job's status refer to the payment."""
+        return f"payment {self.payment_id:032x}"
+
 
 def day_prefix(partner_account: int, day: datetime) -> str:
     return f"{partner_account}/{day:%Y%m%d}/"
@@ -142,17 +147,26 @@ def find_outgoing(view: LedgerView, payment_id: int) -> Outgoing | None:
     stored = view.history.payment(payment_id)
     if stored is not None and int(stored.record["status"]) == PaymentStatus.PAYMENT_CHALLENGED:
         stored = view.history.payment(answered_id(payment_id))
-    return outgoing_of(view, stored) if stored is not None else None
+    return outgoing_of(view.store, stored) if stored is not None else None
 
 
-def outgoing_of(view: LedgerView, stored: StoredPayment) -> Outgoing | None:
+def outgoing_of(store: LedgerStore, stored: StoredPayment) -> Outgoing | None:
     if not is_outgoing(stored):
         return None
     place = reference_of(stored.position, stored.offset)
-    return outgoing_from(view, stored.record, stored.transfers, place, stored.timestamp_ns)
+    partner_of = partial(partner_name, store)
+    return outgoing_from(store, stored.record, stored.transfers, place, stored.timestamp_ns, partner_of)
 
 
-def outgoing_from(view: LedgerView, record: Records, legs: Records, place: int, time_ns: int) -> Outgoing | None:
+def partner_name(store: LedgerStore, account: int) -> str:
+    profile = store.stored_profile(account)
+    handles = (value for key, value in (profile.handles if profile is not None else ()) if key == "system")
+    return next(handles, "").partition(f"/{ACCOUNT_PREFIX}")[2]
+
+
+def outgoing_from(
+    store: LedgerStore, record: Records, legs: Records, place: int, time_ns: int, partner_of: Callable[[int], str]
+) -> Outgoing | None:
     """Describe a reserved payment whose record has the log reference `place`. Return None if no partner gets it."""
     low, high, payer, account, amount_minor, first, kind, ledger, text, answer = _PAYMENT_FIELDS(record.item())
     of_legs = [*_LEG_FIELDS.iter_unpack(legs.tobytes())]
@@ -160,7 +174,7 @@ def outgoing_from(view: LedgerView, record: Records, legs: Records, place: int, 
     if kind not in OUTGOING_KINDS or timeout_s:
         return None
     stored_id, (position, offset), destination = high << 64 | low, divmod(place, 1 << OFFSET_BITS), None
-    if kind != PaymentKind.BUY_AIRTIME and (destination := DESTINATION.read(view.store, stored_id)) is None:
+    if kind != PaymentKind.BUY_AIRTIME and (destination := DESTINATION.read(store, stored_id)) is None:
         raise LookupError(f"the destination of the outgoing payment {stored_id:032x} is not in the ledger")
     reference = reference_of(position, first)
     return Outgoing(
@@ -170,7 +184,7 @@ def outgoing_from(view: LedgerView, record: Records, legs: Records, place: int, 
         leg_ids=tuple([high << 64 | low for low, high, _ in of_legs]),
         position=position,
         reference=reference,
-        partner=view.parties.handle_of(account, "system").partition(f"/{ACCOUNT_PREFIX}")[2],
+        partner=partner_of(account),
         payer_account=payer,
         partner_account=account,
         recipient=destination.account if destination is not None else text.rstrip(b"\0").decode(errors="replace"),
@@ -178,7 +192,7 @@ def outgoing_from(view: LedgerView, record: Records, legs: Records, place: int, 
         currency=BY_NUMBER[ledger].letters,
         create_time_ns=time_ns,
         kind=kind,
-        receipt=view.store.receipts.of(position, offset, time_ns, ledger) if destination is not None else "",
+        receipt=store.receipts.of(position, offset, time_ns, ledger) if destination is not None else "",
         destination=destination,
         wait_s=waits.wait_s_of(legs) if destination is not None else 0,
     )
@@ -238,8 +252,7 @@ def standing_of(store: LedgerStore, payment: Outgoing, transaction: Transaction 
     progress = progress or Progress(payment_id=f"{payment.payment_id:032x}")
     is_final = progress.state in _FINAL
     follow_up = FOLLOW_UP.read_or_empty(store, payment.key) if is_final else _NO_FOLLOW_UP
-    # After a contradiction, staff may already have refunded the payer by hand.
-    is_automatic = follow_up.is_open and not follow_up.is_contradicted and not _has_closed_account(store, payment)
+    is_automatic = follow_up.is_open and may_refund(store, payment, follow_up)
     due_ns = payment.create_time_ns
     if payment.wait_s:
         due_ns = waits.unless_released(store, payment.stored_id, due_ns + payment.wait_s * NS)
@@ -264,9 +277,10 @@ def advanced(before: Standing, progress: Progress) -> Standing:
     )  # fmt: skip
 
 
-def _has_closed_account(store: LedgerStore, payment: Outgoing) -> bool:
-    accounts = payment.payer_account, payment.partner_account
-    return any(store.columns[one, Column.FLAGS] & AccountFlag.CLOSED for one in accounts)
+def may_refund(store: LedgerStore, payment: Outgoing, follow_up: FollowUp) -> bool:
+    """Return whether the node refunds an open follow-up. After a contradiction, staff may have done so by hand."""
+    flags = store.columns[[payment.payer_account, payment.partner_account], Column.FLAGS]
+    return not follow_up.is_contradicted and not (flags & AccountFlag.CLOSED).any()
 
 
 def after_report(payment: Outgoing, progress: Progress, report: pb.Report) -> Progress:

@@ -9,7 +9,8 @@ import re
 import struct
 from collections import Counter
 from collections.abc import Sequence
-from itertools import count, islice, takewhile
+from functools import cache
+from itertools import islice, takewhile
 
 import numpy as np
 from kibubu.feed.v1 import feed_pb2
@@ -24,7 +25,8 @@ from node.ledger.statuses import TransferCode
 from node.payments.plan import LEGS_MAX, Leg, derived_id, pack_chain
 from node.products.rails.records import outgoing
 from node.products.rails.records.outgoing import FOLLOW_UP, PROGRESS, Outgoing, OutgoingState, Progress, Standing
-from node.service.payments.history import end_id, id_of, payment_id_of, receipt_text
+from node.products.rails.terms import is_open, system_account
+from node.service.payments.history import PaymentHistory, end_id, id_of, payment_id_of, receipt_text
 from node.service.payments.named_taxes import tax_name
 from node.service.payments.stored import StoredPayments
 from node.service.payments.view import LedgerView
@@ -45,7 +47,7 @@ _RETURNED_AS = {
 }
 _TRANSFER = struct.Struct("<16sQQq16s16s12xIHH4x32s")  # records.TRANSFER without reference, timeout_s and scoring
 _LINKED, _END, _DISCOUNT = int(TransferFlag.LINKED), TransferCode.PROVIDER_END, TransferCode.PARTNER_DISCOUNT
-_TAKING_BACK = 1  # the attempt number that takes a discount back; even numbers book it
+_BOOKING, _TAKING_BACK = 0, 1  # Even attempts book a discount, and odd ones take it back.
 TOKENS_LISTED_MAX, TOKENS_READ_MAX = 5, 20
 
 
@@ -55,31 +57,46 @@ def stored_of(view: LedgerView, payment: Outgoing) -> StoredPayment:
     return stored
 
 
-def pack_end(view: LedgerView, payment: Outgoing, final: Progress) -> bytes:
+def pack_end(store: LedgerStore, payment: Outgoing, final: Progress) -> bytes:
     """Return the transfers that post or void a payment's reservation, and that book its discount."""
-    ends = _pack_ends(payment, final, view.history.end_attempt(payment.stored_id))
-    return ends + _pack_discount(view, payment, final)
+    ends = _pack_ends(payment, final, PaymentHistory(store).end_attempt(payment.stored_id))
+    return ends + _pack_discount(store, payment, final, _BOOKING)
+
+
+def add_end(store: LedgerStore, transaction: Transaction, payment: Outgoing, final: Progress) -> None:
+    """Add the booking to the transaction of a final state. While an older node remains, the engine books it later."""
+    if store.rules >= ATOMIC_GROUPS and not store.pending_end(payment.reference):
+        transaction.transfers += pack_end(store, payment, final)
+        keep_results(transaction, payment, final)
 
 
 def refund_unsent(view: LedgerView, transaction: Transaction, standing: Standing, reason: str) -> None:
-    """End a payment that no partner has received. While an older node remains, the void follows in a later entry."""
+    """End a payment that no partner has received."""
     failed = replace(standing.progress, state=OutgoingState.FAILED, send_time_ns=0, detail=reason)
     transaction.put(PROGRESS, standing.payment.key, failed)
-    if view.store.rules >= ATOMIC_GROUPS:
-        transaction.transfers += pack_end(view, standing.payment, failed)
+    add_end(view.store, transaction, standing.payment, failed)
+
+
+def add_refund(view: LedgerView, transaction: Transaction, payment: Outgoing) -> None:
+    """Add the refund to the transaction that records a partner's reversal, unless staff must decide."""
+    standing = outgoing.standing_of(view.store, payment, transaction)
+    follow_up = transaction.read_or_empty(FOLLOW_UP, payment.key)
+    if not standing.is_reserved and outgoing.may_refund(view.store, payment, follow_up):
+        transaction.transfers += pack_booking(view, standing)
+        transaction.append(FOLLOW_UP, payment.key, replace(follow_up, is_open=False, is_refunded=True))
 
 
 def pack_each_end(view: LedgerView, ended: Sequence[Standing]) -> bytes:
     """Do `pack_end` for many payments, with one look-up unless an ID of their first attempts is used."""
-    packed = []
+    packed, fees_of = [], cache(lambda currency: system_account(view.store, currency, "fees"))
     for one in ended:
         payment, final = one.payment, one.progress
         packed.append(_pack_ends(payment, final, 0))
         if final.discount_minor and final.state is OutgoingState.SETTLED:
-            packed.append(_discount(view, payment, final, 0))
+            packed.append(_discount(payment, final, _BOOKING, fees_of(payment.currency)))
     words = np.frombuffer(transfers := b"".join(packed), np.int64).reshape(-1, TRANSFER_WORDS)
     if view.store.references(words[:, :2]).any():
-        return b"".join([pack_end(view, one.payment, one.progress) for one in ended])
+        return b"".join([pack_end(view.store, one.payment, one.progress) for one in ended])
     return transfers
 
 
@@ -96,7 +113,7 @@ def pack_booking(view: LedgerView, standing: Standing) -> bytes:
     """Return the linked transfers of a payment that needs booking, or nothing if its refund is already booked."""
     payment = standing.payment
     if standing.is_reserved:
-        return pack_end(view, payment, standing.progress)
+        return pack_end(view.store, payment, standing.progress)
     stored = stored_of(view, payment)
     attempt, refund = find_refund(view, payment)
     if refund is not None:
@@ -115,7 +132,7 @@ def pack_booking(view: LedgerView, standing: Standing) -> bytes:
         leg = Leg(payment.payer_account, fund, minor, TransferCode.REIMBURSEMENT, legs[0].ledger)
         legs.append(replace(leg, transfer_id=_refund_id(payment.stored_id, attempt, len(stored.legs))))
     # The discount goes back first, because a prefunded partner's account needs it for the refund.
-    discount = _pack_discount(view, payment, standing.progress, is_taken_back=True)
+    discount = _pack_discount(view.store, payment, standing.progress, _TAKING_BACK)
     return discount + pack_chain(_refund_group_id(payment), legs)
 
 
@@ -123,26 +140,35 @@ def _discount_id(payment: Outgoing, attempt: int) -> int:
     return derived_id(payment.stored_id, "partner-discount", attempt)
 
 
-def _pack_discount(view: LedgerView, payment: Outgoing, final: Progress, *, is_taken_back: bool = False) -> bytes:
+def _pack_discount(store: LedgerStore, payment: Outgoing, final: Progress, first_attempt: int) -> bytes:
     """Book a settled payment's discount as revenue, or take it back if the payment is being refunded.
 
-    A refusal of it must not keep the payer waiting, so outside an atomic group it is not linked to the other transfers.
+    A refusal of it must not keep the payer waiting. It is therefore left out if one of its accounts is not open, and
+    outside an atomic group it is not linked to the other transfers.
     """
     if not final.discount_minor or final.state is not OutgoingState.SETTLED:
         return b""
-    for attempt in count(0, 2):  # A refused group uses up an ID.
-        booked = view.store.lookup_transfer(_discount_id(payment, attempt))
-        if booked is None or not int(booked.outcome["status"]):
-            break
-    if is_taken_back:
-        return _discount(view, payment, final, _TAKING_BACK) if booked is not None else b""
-    return _discount(view, payment, final, attempt)
+    fees = system_account(store, payment.currency, "fees")
+    if not (is_open(store, fees) and is_open(store, payment.partner_account)):
+        return b""
+    if first_attempt == _TAKING_BACK and not _discount_attempt(store, payment, _BOOKING)[1]:
+        return b""
+    return _discount(payment, final, _discount_attempt(store, payment, first_attempt)[0], fees)
 
 
-def _discount(view: LedgerView, payment: Outgoing, final: Progress, attempt: int) -> bytes:
+def _discount_attempt(store: LedgerStore, payment: Outgoing, attempt: int) -> tuple[int, bool]:
+    """Return the attempt that succeeded and True, or else the next and False. A payer may have taken an ID."""
+    while (found := store.lookup_transfer(_discount_id(payment, attempt))) is not None:
+        if int(found.record["code"]) == _DISCOUNT and not int(found.outcome["status"]):
+            return attempt, True
+        attempt += 2
+    return attempt, False
+
+
+def _discount(payment: Outgoing, final: Progress, attempt: int, fees: int) -> bytes:
     own, ledger = _discount_id(payment, attempt).to_bytes(16, "little"), CURRENCIES[payment.currency].number
-    debit, credit, narrative = payment.partner_account, view.parties.operators(ledger)[0], b"%032x" % payment.payment_id
-    if attempt == _TAKING_BACK:
+    debit, credit, narrative = payment.partner_account, fees, b"%032x" % payment.payment_id
+    if attempt % 2 == _TAKING_BACK:
         debit, credit = credit, debit
     return _TRANSFER.pack(own, debit, credit, final.discount_minor, b"", own, ledger, _DISCOUNT, 0, narrative)
 

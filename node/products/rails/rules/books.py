@@ -129,7 +129,7 @@ def _entry(view: LedgerView, account: int, move: Move) -> pb.PartnerEntry | None
     gain_minor, paid = move.gain_minor(account), move.payment
     if move.code == TransferCode.PARTNER_DISCOUNT:
         return None
-    if paid is not None and (payment := outgoing.outgoing_of(view, paid)) is not None:
+    if paid is not None and (payment := outgoing.outgoing_of(view.store, paid)) is not None:
         is_first = move.first_leg == reference_of(move.leg.position, move.leg.offset)
         return _outgoing_entry(view, move, payment, 1, receipt_text(view.store, paid)) if is_first else None
     if (facts := incoming.incoming_of(view, move.transfer)) is not None:

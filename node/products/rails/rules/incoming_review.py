@@ -148,7 +148,7 @@ def _summarise_allocation(store: LedgerStore, proposed: raft_pb2.Proposed) -> Su
     return Summary(what, now, f"{what}.\nEvidence: {EVIDENCE.decode(put.body)}")
 
 
-ALLOCATION = ProposalPolicy("allocation", _summarise_allocation, APPROVERS, _check_allocation)
+ALLOCATION = ProposalPolicy("allocation", _summarise_allocation, APPROVERS, _check_allocation, lambda store, one: one)
 
 
 def _is_debit(facts: Facts, review: Review) -> bool:

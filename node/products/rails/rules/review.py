@@ -1,7 +1,7 @@
 """Describes outgoing payments to staff, and builds the resolutions that need a second approver.
 
 A resolution replaces the version of the record that its maker saw. If the partner answers first, the partner's answer
-stands, and the approval has no effect.
+stands, and the approval has no effect on that payment.
 """
 
 from __future__ import annotations
@@ -116,8 +116,11 @@ def to_propose(transaction: Transaction) -> list[raft_pb2.Command]:
 
 def is_outdated(store: LedgerStore, proposed: raft_pb2.Proposed) -> bool:
     """Return whether a record that the proposal writes has changed since its maker read it."""
-    puts = (one.put_document for one in proposed.commands)
-    return any(store.document_version(one.kind, one.key) != one.replaces_version for one in puts)
+    return not all(_is_current(store, one.put_document) for one in proposed.commands)
+
+
+def _is_current(store: LedgerStore, put: raft_pb2.PutDocument) -> bool:
+    return store.document_version(put.kind, put.key) == put.replaces_version
 
 
 def resolving(
@@ -158,7 +161,7 @@ def _resolving(
     state = OutgoingState.SETTLED if request.resolution == pb.RESOLUTION_DELIVERED else OutgoingState.FAILED
     resolved = replace(standing.progress, state=state, detail=reason, tokens=tuple(request.tokens))
     command = PROGRESS.put(key, resolved, author=maker, replaces_version=progress_version)
-    if not standing.progress.is_final:  # The booking will hand over the tokens.
+    if not standing.progress.is_final:  # The booking hands over the tokens.
         return [command]
     return [command, booking.entering_tokens(payment, request.tokens, maker)]
 
@@ -171,6 +174,18 @@ def _check_approval(store: LedgerStore, proposed: raft_pb2.Proposed, now_ns: int
     key = proposed.commands[0].put_document.key
     if _only_enters_tokens(proposed) and FOLLOW_UP.read_or_empty(store, key).is_reversed:
         raise InvalidRequestError("proposal_id: the partner has reversed this payment, so the payer gets no token")
+
+
+def _with_bookings(store: LedgerStore, proposed: raft_pb2.Proposed) -> raft_pb2.Proposed:
+    """Leave out the payments that have changed since the proposal, and end the reservations of the others."""
+    current = [one for one in proposed.commands if _is_current(store, one.put_document)]
+    if not current or _only_enters_tokens(proposed):
+        return proposed
+    transaction = Transaction(store, store.last_timestamp_ns, current[0].put_document.author)
+    for put in (one.put_document for one in current):
+        if put.kind == PROGRESS.name and (payment := outgoing.outgoing_of(store, _stored_at(store, put.key))):
+            booking.add_end(store, transaction, payment, PROGRESS.decode(put.body))
+    return raft_pb2.Proposed(commands=[*current, *transaction.commands()], transfers=transaction.transfers)
 
 
 def _stored_at(store: LedgerStore, key: str) -> StoredPayment:
@@ -201,17 +216,17 @@ def _masked(token: str) -> str:
 def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
     puts = [one.put_document for one in proposed.commands if one.put_document.kind != booking.TOKENS.name]
     if puts[0].kind == PROGRESS.name:
-        progress, version_of = PROGRESS.decode(puts[0].body), PROGRESS.version
+        progress = PROGRESS.decode(puts[0].body)
         action = "Charge the payer for" if progress.state is OutgoingState.SETTLED else "Refund"
         notes = [*(f"Token: {_masked(one)}" for one in progress.tokens), f"Evidence: {progress.detail}"]
     else:
-        action, version_of = "Close the review of", FOLLOW_UP.version
+        action = "Close the review of"
         notes = [f"Evidence: {FOLLOW_UP.decode(puts[0].body).detail}"]
     now = "The payment is in review." if len(puts) == 1 else "The payments are in review."
     if _only_enters_tokens(proposed):
         action, now = "Send the tokens of", "The payment is settled. These tokens replace any earlier ones."
     payments = {put.key: _stored_at(store, put.key) for put in puts}
-    outdated = (payments[put.key] for put in puts if version_of(store, put.key) != put.replaces_version)
+    outdated = (payments[put.key] for put in puts if not _is_current(store, put))
     if changed := [receipt_text(store, one) for one in outdated]:
         now = f"Approving has no effect on what has changed since this was proposed: {', '.join(changed)}."
     lines = [f"{action} {_named(store, one)}" for one in payments.values()]
@@ -221,6 +236,4 @@ def _summarise(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:
     return Summary(what, now, "\n".join([*(f"{line}." for line in lines), *notes]))
 
 
-RESOLUTION = ProposalPolicy(
-    "outgoing", _summarise, APPROVERS, _check_approval, is_batch=lambda one: not _only_enters_tokens(one)
-)
+RESOLUTION = ProposalPolicy("outgoing", _summarise, APPROVERS, _check_approval, _with_bookings)

@@ -168,7 +168,7 @@ def _end_as_delivered(
         send_time_ns=standing.progress.send_time_ns or standing.payment.create_time_ns,
     )  # fmt: skip
     transaction.put(PROGRESS, standing.payment.key, final)
-    transaction.transfers += booking.pack_end(view, standing.payment, final)
+    transaction.transfers += booking.pack_end(view.store, standing.payment, final)
 
 
 def _move(
@@ -218,6 +218,8 @@ def stop_repeat(view: LedgerView, transaction: Transaction, standing: Standing, 
         send_time_ns=transaction.now_ns, provider_reference=stored.reference, detail=detail,
     )  # fmt: skip
     transaction.put(PROGRESS, payment.key, progress)
+    if is_delivered:
+        booking.add_end(view.store, transaction, payment, progress)
     return True
 
 

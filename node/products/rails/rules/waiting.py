@@ -26,7 +26,7 @@ def cancel_in(view: LedgerView, transaction: Transaction, stored: StoredPayment)
 
     If a connector's claim comes first in the log, the ledger refuses the whole transaction.
     """
-    if (payment := outgoing.outgoing_of(view, stored)) is None:
+    if (payment := outgoing.outgoing_of(view.store, stored)) is None:
         return False
     may_repeat = view.store.generation.position and not payment.wait_s  # a delivered payment that a restore lost
     if may_repeat and any(books.lost_days(view.store, payment.currency, payment.partner_account)):

@@ -11,11 +11,14 @@ from msgspec.structs import replace
 from node.ledger import ruleset
 from node.ledger.columns import AccountFlag
 from node.ledger.entry import encode_entry
+from node.payments.plan import derived_id
 from node.products.rails.records import outgoing
 from node.products.rails.rules import booking
 from node.service.approvals.proposals import ids_used_up
 from tests.service.one_node import raw
-from tests.service.products.rails.exchange import PRICE_MINOR, Exchange
+from tests.service.products.rails.exchange import FUNDS_MINOR, PRICE_MINOR, Exchange
+from tests.service.products.rails.test_review import OVERDUE_S
+from tests.service.products.rails.test_review import propose as resolve
 from tests.service.street import AbortedError
 
 
@@ -117,10 +120,123 @@ async def test_cancellation_that_is_refused_every_time_can_be_repeated(node, mon
     assert (exchange.money(), (await exchange.shown(1)).state) == ((0, 0), pb.STATE_FAILED)
 
 
+async def test_error_in_one_time_out_refund_does_not_hold_back_the_others(node, monkeypatch):
+    exchange, pack_end = Exchange(node), booking.pack_end
+    for number in (1, 2):
+        await exchange.buy(number)
+
+    def failing(store, payment, final):
+        if payment.payment_id == 1:
+            raise ValueError("planted")
+        return pack_end(store, payment, final)
+
+    monkeypatch.setattr(booking, "pack_end", failing)
+    await time_out(exchange)
+    assert exchange.money() == (PRICE_MINOR, 0)
+
+
 async def test_refused_discount_does_not_keep_the_payer_waiting(node, exchange):
     node.set_flags(exchange.accounts["fees"], AccountFlag.FROZEN)
     assert await exchange.report(1, pb.OUTCOME_SETTLED, discount_minor=200) == pb.STATE_SETTLED
     assert exchange.money() == (PRICE_MINOR, PRICE_MINOR)
+
+
+async def in_review(exchange, count):
+    for number in range(2, count + 1):
+        await exchange.buy(number)
+    await exchange.engine.claim([pb.Capacity(partner="alpha", sends_max=count)])
+    for number in range(1, count + 1):
+        await exchange.report(number, pb.OUTCOME_ACCEPTED, discount_minor=200, provider_reference="shared")
+    await exchange.wait(OVERDUE_S)
+
+
+async def decide(exchange, proposal_id, who="operations/baraka", *, approve=True):
+    """Decides a proposal without running the engine afterwards."""
+    digest = (await exchange.call("GetProposal", proposal_id=proposal_id)).proposal.digest
+    return (
+        await exchange.call("DecideProposal", who, proposal_id=proposal_id, digest=digest, approve=approve)
+    ).proposal
+
+
+@pytest.mark.parametrize(
+    ("resolution", "money"),
+    [(pb.RESOLUTION_REFUND, (0, 0)), (pb.RESOLUTION_DELIVERED, (PRICE_MINOR, PRICE_MINOR - 200))],
+)
+@pytest.mark.parametrize("count", [1, 200])
+async def test_approved_resolution_is_booked_in_the_entry_of_its_approval(node, exchange, resolution, money, count):
+    exchange.node.fund(exchange.accounts["wanjiku"], FUNDS_MINOR, exchange.accounts["issuance"])
+    await in_review(exchange, count)
+    proposal_id, before = await resolve(exchange, *range(1, count + 1), resolution=resolution), node.proposed
+    assert (await decide(exchange, proposal_id)).outcome == "ok"
+    assert exchange.money() == (count * money[0] - FUNDS_MINOR, count * money[1])
+    await exchange.engine.poll()
+    assert (node.proposed - before, await exchange.in_review()) == (1, [])
+    assert bool(outgoing.find_refunded(exchange.leader.view, "alpha", "shared")) == (resolution == pb.RESOLUTION_REFUND)
+
+
+async def test_resolution_is_booked_later_while_an_older_node_remains(node, exchange):
+    await in_review(exchange, 1)
+    node.put_rules(ruleset.SAFEGUARDS)
+    await decide(exchange, await resolve(exchange, 1, resolution=pb.RESOLUTION_REFUND))
+    assert exchange.money() == (PRICE_MINOR, 0)
+    await exchange.engine.poll()
+    assert exchange.money() == (0, 0)
+
+
+async def test_resolutions_that_an_answer_overtakes_move_no_money_and_can_be_proposed_again(exchange):
+    await in_review(exchange, 2)
+    proposal_id = await resolve(exchange, 2, 1)
+    overtake_next_entry(exchange, outgoing.OutgoingState.FAILED)
+    assert (await decide(exchange, proposal_id)).outcome == "document_version_differs"
+    assert exchange.money() == (2 * PRICE_MINOR, 0)
+    assert (await decide(exchange, await resolve(exchange, 2))).outcome == "ok"
+    assert exchange.money() == (2 * PRICE_MINOR, PRICE_MINOR - 200)
+
+
+@pytest.mark.parametrize("obstacle", ["fees", "alpha", "payment ID"])
+async def test_discount_cannot_block_a_resolution(node, exchange, obstacle):
+    await in_review(exchange, 1)
+    if obstacle in exchange.accounts:
+        node.set_flags(exchange.accounts[obstacle], AccountFlag.FROZEN)
+    else:
+        assert (await exchange.buy(derived_id(1, "partner-discount"))).receipt
+    assert (await decide(exchange, await resolve(exchange, 1))).outcome == "ok"
+    assert exchange.money()[1] == PRICE_MINOR - 200 * (obstacle == "payment ID")
+
+
+async def test_simultaneous_approvals_apply_a_proposal_once(exchange):
+    await exchange.buy(2)
+    await exchange.claim()
+    for number in (1, 2):
+        await exchange.report(number, pb.OUTCOME_SETTLED, pb.OUTCOME_FAILED)
+    proposal_id = await resolve(exchange, 1, 2, resolution=pb.RESOLUTION_CLOSE)
+    decided = await asyncio.gather(*(decide(exchange, proposal_id, f"operations/{one}") for one in ("baraka", "juma")))
+    await exchange.engine.poll()
+    assert ([one.outcome for one in decided], await exchange.in_review()) == (["ok", "ok"], [])
+
+
+@pytest.mark.parametrize(("rules", "entries"), [(ruleset.NEWEST, 1), (ruleset.SAFEGUARDS, 3)])
+async def test_reversal_is_refunded_in_the_entry_that_records_it_once_all_nodes_can(node, exchange, rules, entries):
+    node.put_rules(rules)
+    await exchange.report(1, pb.OUTCOME_SETTLED, discount_minor=200)
+    before = node.proposed
+    for _ in range(2):
+        assert await exchange.report(1, pb.OUTCOME_REVERSED, detail="Wrong network") == pb.STATE_REVERSED
+        assert (node.proposed - before, exchange.money(), await exchange.in_review()) == (entries, (0, 0), [])
+    changes = (await exchange.call("GetOutgoingPayment", payment_id=raw(1))).changes
+    assert [one.detail for one in changes[-2:]] == ["Wrong network", "The payer was refunded."]
+
+
+async def test_reversal_whose_refund_is_refused_is_recorded_and_takes_the_discount_back_once(node, exchange):
+    await exchange.report(1, pb.OUTCOME_SETTLED, discount_minor=200)
+    alpha, issuance = exchange.accounts["alpha"], exchange.accounts["issuance"]
+    node.fund(issuance, 1, alpha)
+    node.set_flags(alpha, AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS)
+    assert await exchange.report(1, pb.OUTCOME_REVERSED) == pb.STATE_REVERSED
+    assert (exchange.money(), await exchange.in_review()) == ((PRICE_MINOR, PRICE_MINOR - 1), [1])
+    node.fund(alpha, 1, issuance)
+    await exchange.wait(OVERDUE_S)
+    assert (exchange.money(), await exchange.in_review()) == ((0, 0), [])
 
 
 async def test_write_that_fails_after_its_caller_gave_up_logs_nothing(exchange, monkeypatch, caplog):

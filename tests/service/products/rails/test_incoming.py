@@ -247,6 +247,7 @@ async def test_rejected_or_refused_allocation_can_be_proposed_again(hub: Hub):
     await hub.call("DecideProposal", "operations/baraka", proposal_id=rejected.proposal_id, digest=rejected.digest)
     hub.node.set_flags(hub.accounts["achieng"], OPEN | AccountFlag.FROZEN)
     assert (await hub.approve(await allocate(hub, payment, "achieng"))).outcome == "credit_account_frozen"
+    assert not incoming_review.EVIDENCE.page(hub.node.store)
     assert (await hub.approve(await allocate(hub, payment, "otieno"))).outcome == "ok"
 
 

@@ -233,6 +233,14 @@ async def test_payment_that_is_repeated_after_a_restore_is_charged_once_and_not_
     assert ((await hub.shown(1)).state, await hub.differences()) == (pb.STATE_SETTLED, [])
 
 
+async def test_repeat_is_charged_in_the_entry_that_stops_it(hub):
+    hub.restore(hub.backup())
+    await hub.reconcile([line(hub, 1)])
+    hub.resume()
+    assert await pay(hub, 1) == []
+    assert (hub.available("hub"), (await hub.shown(1)).state) == (PRICE, pb.STATE_SETTLED)
+
+
 async def test_repeat_of_a_lost_payment_cannot_be_cancelled(hub):
     hub.restore(hub.backup())
     await pay(hub, 1)
