@@ -115,12 +115,14 @@ def payments_after(view: LedgerView, holder: int, received: StoredPayment) -> li
     return [*takewhile(lambda one: (one.position, one.offset) > place, payments)][::-1]
 
 
-def disputed_in(view: LedgerView, account: int, request: pb.ReportFraudRequest, since_ns: int) -> list[StoredPayment]:
-    """Return the account's payments from `since_ns` on that the request names, newest first."""
+def disputed_in(
+    view: LedgerView, account: int, request: pb.ReportFraudRequest, since_ns: int, report_ns: int
+) -> list[StoredPayment]:
+    """Return the account's payments from `since_ns` on that a request made at `report_ns` names, newest first."""
     found = [*takewhile(lambda one: one.timestamp_ns >= since_ns, _payments_of(view, account, REPORTER_WALK_MAX))]
     match request.WhichOneof("disputed"):
         case "since_s":
-            return [one for one in found if one.timestamp_ns >= view.time_ns() - request.since_s * NS]
+            return [one for one in found if one.timestamp_ns >= report_ns - request.since_s * NS]
         case "receipt":
             return [one for one in found if receipt_text(view.store, one) == request.receipt.strip().upper()]
         case "payment_id":

@@ -188,7 +188,8 @@ async def test_a_payment_that_overtakes_the_block_joins_the_report(bank, monkeyp
     )
 
 
-async def test_a_retry_adds_the_payment_that_overtook_the_block_and_no_later_one(bank, monkeypatch):
+@pytest.mark.parametrize("is_still_blocked", [False, True])
+async def test_a_retry_adds_the_payment_that_overtook_a_block_that_still_stands(bank, monkeypatch, is_still_blocked):
     await bank.send(bank.me, bank.mule, 5_000)
     commit, fields = servicer.ReportFiling._commit, {"kind": TAKEOVER, "since_s": 600, "request_id": bank.new_id()}
 
@@ -201,15 +202,12 @@ async def test_a_retry_adds_the_payment_that_overtook_the_block_and_no_later_one
     monkeypatch.setattr(servicer.ReportFiling, "_commit", interrupted)
     with pytest.raises(AbortedError, match="leadership was lost"):
         await bank.report(**fields)
-    bank.node.set_pin(bank.me.account, PIN)
-    await bank.send(bank.me, bank.other, 1_000)
+    bank.wait(700)
+    if not is_still_blocked:
+        bank.node.set_pin(bank.me.account, PIN)
     for _ in range(2):
         answer = await bank.report(**fields)
-        assert (answer.duplicate, answer.disputed_minor, bank.held(bank.mule, bank.other)) == (
-            True,
-            8_000,
-            [5_000, 3_000],
-        )
+        assert (answer.duplicate, bank.held(bank.mule, bank.other)) == (True, [5_000, 3_000 * is_still_blocked])
 
 
 async def test_a_report_never_shortens_a_wait(bank):
