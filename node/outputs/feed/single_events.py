@@ -78,15 +78,15 @@ def _of_commands(opened: OpenBatch, store: LedgerStore, view: LedgerView, all_br
     by_pin = set() if all(kind for _, kind in commands) else set(ids_of(opened.entry.payments))
     # Notifications that older nodes do not publish come last, so that all nodes give the others the same offsets.
     for command, kind in sorted(commands, key=lambda one: _RANKS.get(one[1], 0)):
-        if kind:
+        if not kind:
+            notice = _notice(command, view, by_owner=command.request_id in by_pin)
+            if notice is not None and took_effect(store, command, opened):
+                yield notice
+        elif took_effect(store, command, opened):  # A product may rely on the transfers of its record's group.
             puts = writes_of(command)
             for put in puts if kind in CONVERTERS else ():
                 put.body = store.personal.body(kind, put.key, put.body, position)
-            notices: list[Notice | None] = [_NOTIFICATIONS[kind].build(view, put) for put in puts]
-        else:
-            notices = [_notice(command, view, by_owner=command.request_id in by_pin)]
-        if (found := [one for one in notices if one is not None]) and took_effect(store, command, opened):
-            yield from found
+            yield from [one for put in puts if (one := _NOTIFICATIONS[kind].build(view, put)) is not None]
     if section.audit:
         yield from debits_in(store, opened)
 

@@ -75,7 +75,7 @@ _DAY_NS = 86_400 * 10**9
 _ID = re.compile(r"[0-9]{8}-[0-9a-f]{10}", re.ASCII)
 _APPROVE, _REFUSE = b"approve", b"refuse"
 _DECIDED = {_APPROVE: State.APPROVED, _REFUSE: State.REJECTED}
-_KNOCK_ON = ("group_failed", "linked_chain_failed")  # Another member's status names the cause.
+_WITHOUT_CAUSE = ("group_failed", "linked_chain_failed")  # Another member's status names the cause.
 _ERRORS = {  # in order of precedence
     Objection.EXPIRED: f"proposal_id: the proposal expired after {EXPIRY_DAYS} days; submit it again",
     Objection.OWN_REQUEST: "proposal_id: must be approved by another person, not by its maker",
@@ -135,6 +135,11 @@ class ProposalPolicy(Policy):
             digest=hashlib.sha256(header.body + shown).hexdigest(),
             checker=decision.author if decision is not None else "", decision=decision,
         )  # fmt: skip
+
+
+def as_one_group(store: LedgerStore, proposed: raft_pb2.Proposed) -> raft_pb2.Proposed:
+    """The `complete` of a policy whose effects are fixed, but must be atomic."""
+    return proposed
 
 
 BUILT_IN = CONFIGURATION, FLOAT, TRANSFERS = [  # configuration includes changes to accounts and API keys
@@ -308,7 +313,7 @@ class Proposals:
             found = self._store.lookup_transfer(int(record["id_hi"]) << 64 | int(record["id_lo"]))
             if found is not None and reply_status(found.outcome):
                 names.append(status_name(reply_status(found.outcome)))
-        return next((one for one in names if one not in _KNOCK_ON), names[0] if names else "ok")
+        return next((one for one in names if one not in _WITHOUT_CAUSE), names[0] if names else "ok")
 
 
 def _check_role(policy: ProposalPolicy, stored: StoredProposal, decision: Decision) -> None:

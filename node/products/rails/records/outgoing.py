@@ -1,9 +1,9 @@
 """The replicated state of an outgoing payment, how a partner's report changes it, and its index by reference.
 
 A payment without a `Progress` record is only reserved. A final state forms one atomic group with the end of the
-reservation, and so does a reversal with its refund. The booking follows in a later entry only while an older node
-remains, or if the ledger refuses the transfers of a partner's report, which must be recorded in any case. Every write
-replaces the version that was read, so of two competing claims, reports or resolutions, only the first counts.
+reservation, and so does a reversal with its refund. The booking follows in a later entry while an older node remains,
+or if the transfers of a report or a time-out fail, because its state must be recorded in any case. Every write replaces
+the version that was read, so of two competing claims, reports or resolutions, only the first counts.
 
 A final state never changes. What a partner reports afterwards goes into a `FollowUp` record. These are rare, so a new
 leader can read all of them.

@@ -87,7 +87,7 @@ def add_refund(view: LedgerView, transaction: Transaction, payment: Outgoing) ->
 
 
 def pack_each_end(view: LedgerView, ended: Sequence[Standing]) -> bytes:
-    """Do `pack_end` for many payments, with one look-up unless an ID of their first attempts is used."""
+    """Do `pack_end` for many payments with one look-up, assuming that the accounts of their discounts are open."""
     packed, fees_of = [], cache(lambda currency: system_account(view.store, currency, "fees"))
     for one in ended:
         payment, final = one.payment, one.progress

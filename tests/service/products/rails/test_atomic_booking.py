@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from node.ledger import ruleset
 from node.ledger.columns import AccountFlag
 from node.ledger.entry import encode_entry
+from node.outputs.feed.events import FeedReader
 from node.payments.plan import derived_id
 from node.products.rails.records import outgoing
 from node.products.rails.rules import booking
@@ -225,6 +226,15 @@ async def test_reversal_is_refunded_in_the_entry_that_records_it_once_all_nodes_
         assert (node.proposed - before, exchange.money(), await exchange.in_review()) == (entries, (0, 0), [])
     changes = (await exchange.call("GetOutgoingPayment", payment_id=raw(1))).changes
     assert [one.detail for one in changes[-2:]] == ["Wrong network", "The payer was refunded."]
+    assert refund_events(exchange) == 1
+
+
+def refund_events(exchange):
+    store = exchange.node.store
+    page = FeedReader(store, exchange.leader.view).read(
+        1, 0, store.applied_position, payments=True, transfers=True, notices=True
+    )
+    return sum(one.payment.is_reversed for one in page.events)
 
 
 async def test_reversal_whose_refund_is_refused_is_recorded_and_takes_the_discount_back_once(node, exchange):
@@ -234,9 +244,10 @@ async def test_reversal_whose_refund_is_refused_is_recorded_and_takes_the_discou
     node.set_flags(alpha, AccountFlag.DEBITS_MUST_NOT_EXCEED_CREDITS)
     assert await exchange.report(1, pb.OUTCOME_REVERSED) == pb.STATE_REVERSED
     assert (exchange.money(), await exchange.in_review()) == ((PRICE_MINOR, PRICE_MINOR - 1), [1])
+    assert refund_events(exchange) == 0
     node.fund(alpha, 1, issuance)
     await exchange.wait(OVERDUE_S)
-    assert (exchange.money(), await exchange.in_review()) == ((0, 0), [])
+    assert (exchange.money(), await exchange.in_review(), refund_events(exchange)) == ((0, 0), [], 1)
 
 
 async def test_write_that_fails_after_its_caller_gave_up_logs_nothing(exchange, monkeypatch, caplog):
