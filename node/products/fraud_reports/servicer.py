@@ -32,7 +32,7 @@ from node.protection import DAY_NS, Reach, may_lack_pin, reach
 from node.protection_settings import Protection
 from node.service.accounts.customer_records import CUSTOMER
 from node.service.accounts.identity import read_id_number
-from node.service.accounts.status import block_mark, is_blocked, is_closed
+from node.service.accounts.status import block_mark, is_closed
 from node.service.accounts.suspense import suspense_account
 from node.service.approvals.staff_rules import HOLDERS, kind_of
 from node.service.limits import ID_TRIES_MAX, PERMIT_S
@@ -220,7 +220,7 @@ class ReportFiling:
                 )
                 is_duplicate = not status and not transaction.savepoint()
                 if is_duplicate or await self._commit(transaction, report):
-                    if report.has_blocked and not status and (not is_duplicate or is_blocked(store, account)):
+                    if report.has_blocked and not status:
                         report = await self._with_late_payments(request, settings, report)
                     return self._response(status, draft, report, is_duplicate=is_duplicate)
         raise UnknownOutcomeError(
@@ -271,13 +271,12 @@ class ReportFiling:
     ) -> FraudReport:
         """Add the payments that were applied after the report had read the wallet, but before its block.
 
-        A retry does this too, because the first call may have been interrupted after the block. It must not once the
-        block has ended, because this also cancels the wallet's waiting payments.
+        A retry does this too, because the first call may have been interrupted after the block.
         """
         view, hold_ns = self._view, settings.report_hold_h * HOUR_NS
         period_ns = report.time_ns - HOUR_NS, report.time_ns
         named = await asyncio.to_thread(holds.disputed_in, view, report.account, request, *period_ns)
-        filed_position = REPORT.at(self._store, report.number, 1).position
+        filed_position = cases.filed_position(self._store, report)
         unseen = [one for one in named if report.read_position < one.position <= filed_position]
         for _ in range(ATTEMPTS_MAX if unseen else 0):
             transaction = Transaction(self._store, view.time_ns(), "customer")

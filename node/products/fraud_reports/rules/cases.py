@@ -71,9 +71,15 @@ def unreported(payments: Sequence[StoredPayment], earlier: Sequence[FraudReport]
     return sorted(largest, key=lambda one: (one.position, one.offset))
 
 
+def filed_position(store: LedgerStore, report: FraudReport) -> int:
+    return REPORT.at(store, report.number, 1).position
+
+
 def cancel_waiting(view: LedgerView, transaction: Transaction, report: FraudReport) -> FraudReport:
     """Cancel the disputed payments that still wait. A blocked wallet's other waiting outside payments end too."""
     waiting = waiting_payments(view, report.account) if report.has_blocked else ()
+    if report.number:  # The owner may have paid again since the report was filed.
+        waiting = [one for one in waiting if one.position <= filed_position(view.store, report)]
     keys = dict.fromkeys([*report.payments, *map(key_of, waiting)])
     payments = (payment_at(view.store, key) for key in keys)
     cancelled_minor = sum(amount_of(one) for one in payments if holds.cancel_payment(view, transaction, one))
@@ -95,7 +101,7 @@ def open_case(view: LedgerView, transaction: Transaction, report: FraudReport, h
 def extend(
     view: LedgerView, transaction: Transaction, number: int, late: Sequence[StoredPayment], hold_ns: int
 ) -> FraudReport:
-    """Add payments to a report that was just opened."""
+    """Add payments to an open report, and place its holds again."""
     before = transaction.read_or_empty(REPORT, number)
     keys, disputed_minor = (*before.payments, *map(key_of, late)), before.disputed_minor + sum(map(amount_of, late))
     report = cancel_waiting(view, transaction, replace(before, payments=keys, disputed_minor=disputed_minor))

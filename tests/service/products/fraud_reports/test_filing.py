@@ -188,8 +188,7 @@ async def test_a_payment_that_overtakes_the_block_joins_the_report(bank, monkeyp
     )
 
 
-@pytest.mark.parametrize("is_still_blocked", [False, True])
-async def test_a_retry_adds_the_payment_that_overtook_a_block_that_still_stands(bank, monkeypatch, is_still_blocked):
+async def test_a_retry_adds_the_payment_that_overtook_the_block_and_touches_no_later_one(bank, monkeypatch):
     await bank.send(bank.me, bank.mule, 5_000)
     commit, fields = servicer.ReportFiling._commit, {"kind": TAKEOVER, "since_s": 600, "request_id": bank.new_id()}
 
@@ -203,11 +202,22 @@ async def test_a_retry_adds_the_payment_that_overtook_a_block_that_still_stands(
     with pytest.raises(AbortedError, match="leadership was lost"):
         await bank.report(**fields)
     bank.wait(700)
-    if not is_still_blocked:
-        bank.node.set_pin(bank.me.account, PIN)
+    bank.node.set_pin(bank.me.account, PIN)
+    offer_waiting_bank_transfers(bank)
+    await bank.send(bank.me, bank.other, 1_000)
+    assert (await bank.pay(**BANK)).wait_until_ns
     for _ in range(2):
         answer = await bank.report(**fields)
-        assert (answer.duplicate, bank.held(bank.mule, bank.other)) == (True, [5_000, 3_000 * is_still_blocked])
+        assert (answer.duplicate, answer.disputed_minor, answer.cancelled_minor) == (True, 8_000, 0)
+    assert bank.held(bank.mule) == [5_000]
+
+
+def offer_waiting_bank_transfers(bank):
+    processor = bank.leader.pipeline.processor
+    processor.risk = replace(processor.risk, fraud=None)
+    bank.node.account("system", "KES/partner-hub", kind=AccountKind.LIQUIDITY, flags=0)
+    bank.town.document("rails", terms.check_document("", PLAN.encode()), PLAN.encode())
+    take_reports(bank.town, "wait_from_minor = 1\nwarns_of_scams = false")
 
 
 async def test_a_report_never_shortens_a_wait(bank):
@@ -281,12 +291,9 @@ async def test_the_caller_and_the_comment_are_encrypted_and_an_export_names_no_s
 
 
 async def test_waiting_money_is_held_and_the_outside_payments_of_victim_and_mule_are_cancelled(bank):
-    view, processor = bank.leader.view, bank.leader.pipeline.processor
-    processor.risk = replace(processor.risk, fraud=None)
-    bank.node.account("system", "KES/partner-hub", kind=AccountKind.LIQUIDITY, flags=0)
-    bank.town.document("rails", terms.check_document("", PLAN.encode()), PLAN.encode())
+    view = bank.leader.view
     await bank.send(bank.me, bank.mule, 60_000)
-    take_reports(bank.town, "wait_from_minor = 1\nwarns_of_scams = false")
+    offer_waiting_bank_transfers(bank)
     assert (await bank.pay(payee=bank.mule.phone, amount_minor=5_000)).wait_until_ns
     for payer in bank.me, bank.mule:
         assert (await bank.pay(payer, **BANK)).wait_until_ns
