@@ -21,7 +21,8 @@ from connectors.partner import Partner
 from kibubu_client.errors import KibubuError
 from kibubu_shared.process.tasks import cancel_all
 
-NAMED_MAX = 2_000  # payments that callbacks have named and the leader has not yet received
+# Payments that callbacks have named and the leader has not yet received. A partner can confirm a whole backlog at once.
+NAMED_MAX = 10_000
 POLL_S = 0.1
 BATCH_WAIT_S = 0.2  # for more work after less than a batch, because each call costs the cluster a round of Raft
 IDLE_CLAIMS = 6  # what a partner may get in one call if it had no work in the last one
@@ -41,6 +42,7 @@ class Connector:
         self._unreported: list[pb.Report] = []
         self._reports_with_claims = False  # whether the leader recorded the reports of the last claim
         self._named: dict[bytes, pb.QueryRequest] = {}  # by content, so that repeated callbacks count once
+        self._callbacks_expected = 0  # one for each send, up to NAMED_MAX
         self._is_claiming = self._is_stopping = False
         self._with_lookups = [partner.name for partner in partners if partner.adapter.deliveries != {"airtime"}]
         self._busy = set(self.partners)
@@ -77,11 +79,12 @@ class Connector:
         return True
 
     async def _callbacks_step(self) -> bool:
-        """Return False, so that forged callbacks cannot raise the rate of calls."""
+        """Skip the pause only for as many callbacks as there were sends, so that forgeries cannot raise the rate."""
         if 0 < len(self._named) < BATCH_MAX:
             await asyncio.sleep(BATCH_WAIT_S)
+        is_expected = min(len(self._named), self._callbacks_expected) >= BATCH_MAX
         await self.request_queries()
-        return False
+        return is_expected
 
     async def _balances_step(self) -> bool:
         try:
@@ -160,6 +163,8 @@ class Connector:
         partner = self.partners[claim.partner]
         self._unreported.append(await partner.carry_out(claim, lease_end_s))
         partner.in_flight[claim.action] -= 1
+        if claim.action == pb.ACTION_SEND:
+            self._callbacks_expected = min(self._callbacks_expected + 1, NAMED_MAX)
         if not partner.in_flight[claim.action] and self._backlogs.get(claim.partner) == claim.action:
             self._has_room.set()
 
@@ -179,6 +184,7 @@ class Connector:
     async def request_queries(self) -> None:
         if batch := dict(islice(self._named.items(), BATCH_MAX)):
             await self._call_leader("RequestQueries", pb.RequestQueriesRequest(queries=batch.values()))
+            self._callbacks_expected = max(self._callbacks_expected - len(batch), 0)
             for key in batch:
                 del self._named[key]
 

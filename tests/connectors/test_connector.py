@@ -20,6 +20,7 @@ from connectors.simulator.bills import VTPASS
 from connectors.simulator.network import Reply, Scenario
 from kibubu_shared.process.tasks import cancel_all
 from node.products.rails.servicer import payments
+from node.products.rails.terms import BACKLOG_MAX_DEFAULT
 from tests.connectors.rig import LOOPBACK, PARTNER_OF, Rig
 from tests.service.products.rails.exchange import PRICE_MINOR
 
@@ -336,3 +337,21 @@ async def test_bad_and_excess_callbacks_are_refused(rig: Rig) -> None:
     assert await rig.post_callback("alpha", b"requestId=x") == 503
     await rig.connector.request_queries()
     assert await rig.post_callback("alpha", b"requestId=x") == 200
+
+
+async def test_callbacks_for_a_whole_backlog_are_accepted_at_once(rig: Rig) -> None:
+    queries = (pb.QueryRequest(partner="alpha", provider_reference=str(one)) for one in range(BACKLOG_MAX_DEFAULT))
+    assert all(map(rig.connector.note_callback, queries))
+
+
+@pytest.mark.parametrize(("sends", "skips_pause"), [(0, [False] * 3), (3, [True, False, False]), (6, [True] * 3)])
+async def test_only_sends_let_callbacks_skip_the_pause(rig: Rig, sends: int, skips_pause: list[bool]) -> None:
+    for number in range(1, sends + 1):
+        await rig.buy(AFRICAS_TALKING, number)
+    await rig.work()
+    await rig.exchange.wait(5)
+    await rig.work()  # Queries cause no callbacks.
+    for number in range(10):
+        rig.connector.note_callback(pb.QueryRequest(partner="alpha", provider_reference=f"forged {number}"))
+    with patch("connectors.connector.BATCH_MAX", 2):
+        assert [await rig.connector._callbacks_step() for _ in range(3)] == skips_pause
