@@ -33,6 +33,7 @@ from kibubu_shared.process.tasks import cancel_all, in_thread
 
 LEASE_S, RENEW_EVERY_S, RETRY_S = 10.0, 2.0, 5.0
 COMMIT_EVERY_S = 0.5  # unless the worker is behind; each commit briefly holds SQLite's only write lock
+MARK_EVERY_S = 1.0  # as often as a busy feed's pages, so that each page finds a new position of the leader
 FOLLOWER_DEADLINE_S = 5.0
 PAGES_AT_ONCE_MAX = 8
 _log = logging.getLogger("kibubu.compliance")
@@ -156,7 +157,7 @@ class Worker:
             with suppress(KibubuError):  # without a leader, the lag simply grows
                 answer = await self.leader.call(LedgerServiceStub, "LookupAccounts", request, LEDGER_DEADLINE_S)
                 self._marks.add(answer.as_of_position, asked_ns)
-            await asyncio.sleep(RENEW_EVERY_S)
+            await asyncio.sleep(MARK_EVERY_S)
 
     def _read_cursor(self) -> sa.Row[Any]:
         with self.writing() as db:

@@ -36,6 +36,7 @@ from node.service.rpc.raft_waits import AppliedSignal, ReadBarrier
 from node.storage.books.ledger_store import LedgerStore
 
 NO_POSITION = 1 << 47  # No log gets this far. A request from here on asks only for the log's current position.
+_TIMER_SLACK_S = 0.002  # A timer can end a millisecond early.
 
 
 def _hide_vouchers(response: feed_pb2.FollowResponse) -> None:
@@ -122,8 +123,8 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
                 return
             else:
                 led_at = self._check_leader(led_at)
-                if sources.monotonic() - sent_at < FEED_HEARTBEAT_S:
-                    await self._signal.wait(position, FEED_HEARTBEAT_S / 2)
+                if (left_s := sent_at + FEED_HEARTBEAT_S - sources.monotonic()) > 0:
+                    await self._signal.wait(position, min(left_s + _TIMER_SLACK_S, FEED_HEARTBEAT_S / 2))
                 page = Page(position, offset)
             if page.has_content or sources.monotonic() - sent_at >= FEED_HEARTBEAT_S:
                 sent_at = sources.monotonic()

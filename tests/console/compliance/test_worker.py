@@ -24,7 +24,7 @@ NOW_NS = START_NS + 10**12
 
 @pytest.fixture
 async def books(tmp_path, monkeypatch):
-    for name, seconds in (("RETRY_S", 0), ("COMMIT_EVERY_S", 0), ("RENEW_EVERY_S", 0.05)):
+    for name, seconds in (("RETRY_S", 0), ("COMMIT_EVERY_S", 0), ("RENEW_EVERY_S", 0.05), ("MARK_EVERY_S", 0.05)):
         monkeypatch.setattr(worker, name, seconds)
     monkeypatch.setattr(servicer, "FEED_HEARTBEAT_S", 0.02)
     async with open_books(tmp_path) as made:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import grpc
@@ -20,7 +21,7 @@ from node.ledger.statuses import PaymentStatus
 from node.outputs.feed.events import FeedReader, Page
 from node.outputs.feed.servicer import gather_s
 from node.payments.plan import HOLD_TIMEOUT_S, pack_verdict
-from node.service.limits import FEED_BUSY_EVENTS
+from node.service.limits import FEED_BUSY_EVENTS, FEED_HEARTBEAT_S
 from node.service.payments.quotes import quote_of
 from node.service.payments.stages.intake import order_of
 from tests.service.books import Books, open_books
@@ -263,6 +264,22 @@ async def test_a_silent_feed_says_that_it_is_there(books: Books, monkeypatch: py
         page = await anext(aiter(client.pages(books.node.store.applied_position + 1)))
         assert not page.events
         assert page.applied_position == books.node.store.applied_position
+
+
+async def test_an_interrupted_wait_does_not_delay_the_heartbeat(books: Books, monkeypatch: pytest.MonkeyPatch) -> None:
+    waits_s: list[float] = []
+
+    async def wait(_: object, position: int, wait_s: float) -> None:
+        waits_s.append(wait_s if waits_s else 0.9)
+        if sum(waits_s[:-1]) >= FEED_HEARTBEAT_S:  # The heartbeat has been sent.
+            await asyncio.Event().wait()
+
+    monkeypatch.setattr("node.outputs.feed.servicer.sources", SimpleNamespace(monotonic=lambda: sum(waits_s)))
+    monkeypatch.setattr("node.service.rpc.raft_waits.AppliedSignal.wait", wait)
+    async with books.client() as client:
+        pages = aiter(client.pages(books.node.store.applied_position + 1))
+        await anext(pages), await anext(pages)
+        assert sum(waits_s[:3]) == pytest.approx(FEED_HEARTBEAT_S, abs=0.01)
 
 
 async def test_a_node_without_a_leader_sends_its_readers_away(books: Books, monkeypatch: pytest.MonkeyPatch) -> None:
