@@ -15,6 +15,7 @@ from kibubu.payments.v1 import payments_pb2
 from kibubu.raft.v1 import raft_pb2
 
 from kibubu_client import AheadOfLogError, Client, InvalidRequestError, id_bytes, pack_transfer
+from kibubu_client.channels import TO_NODE
 from node.consensus.contract import EngineStatus
 from node.ledger.entry import decode_entry, encode_entry
 from node.ledger.statuses import PaymentStatus
@@ -333,6 +334,7 @@ async def test_a_slow_reader_is_served_at_its_own_rate(books: Books, monkeypatch
         return read(self, *where, **wanted)
 
     monkeypatch.setattr(FeedReader, "read", counted)
+    monkeypatch.setitem(TO_NODE.options, "grpc.http2.bdp_probe", 0)  # Otherwise a faster machine gets a larger window.
     async with books.client() as client:
         feed = client.pages(only_stored=True, payments=False)
         reading = aiter(feed)
