@@ -271,18 +271,18 @@ class ReportFiling:
     ) -> FraudReport:
         """Add the payments that were applied after the report had read the wallet, but before its block.
 
-        A retry does this too, because the first call may have been interrupted after the block.
+        A retry does this too, because the first call may have been interrupted after the block. It holds money only
+        until the report's first holds end.
         """
-        view, hold_ns = self._view, settings.report_hold_h * HOUR_NS
-        period_ns = report.time_ns - HOUR_NS, report.time_ns
-        named = await asyncio.to_thread(holds.disputed_in, view, report.account, request, *period_ns)
-        filed_position = cases.filed_position(self._store, report)
-        unseen = [one for one in named if report.read_position < one.position <= filed_position]
+        view, end_ns = self._view, report.time_ns + settings.report_hold_h * HOUR_NS
+        bounds = report.time_ns - HOUR_NS, report.time_ns, cases.filed_position(self._store, report)
+        named = await asyncio.to_thread(holds.disputed_in, view, report.account, request, *bounds)
+        unseen = [one for one in named if one.position > report.read_position]
         for _ in range(ATTEMPTS_MAX if unseen else 0):
             transaction = Transaction(self._store, view.time_ns(), "customer")
             report = transaction.read_or_empty(REPORT, report.number)
             late = cases.unreported(unseen, [report, *cases.made_by(self._store, report.account)])
-            if not late or report.state != pb.REPORT_STATE_OPEN:
+            if not late or report.state != pb.REPORT_STATE_OPEN or (hold_ns := end_ns - transaction.now_ns) < NS:
                 break
             extended = await asyncio.to_thread(cases.extend, view, transaction, report.number, late, hold_ns)
             if await transaction.commit(self._parts.admission):

@@ -78,7 +78,7 @@ def filed_position(store: LedgerStore, report: FraudReport) -> int:
 def cancel_waiting(view: LedgerView, transaction: Transaction, report: FraudReport) -> FraudReport:
     """Cancel the disputed payments that still wait. A blocked wallet's other waiting outside payments end too."""
     waiting = waiting_payments(view, report.account) if report.has_blocked else ()
-    if report.number:  # The owner may have paid again since the report was filed.
+    if report.number:  # It is already filed, and the owner may have paid again since.
         waiting = [one for one in waiting if one.position <= filed_position(view.store, report)]
     keys = dict.fromkeys([*report.payments, *map(key_of, waiting)])
     payments = (payment_at(view.store, key) for key in keys)

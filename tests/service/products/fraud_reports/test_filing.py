@@ -188,19 +188,25 @@ async def test_a_payment_that_overtakes_the_block_joins_the_report(bank, monkeyp
     )
 
 
-async def test_a_retry_adds_the_payment_that_overtook_the_block_and_touches_no_later_one(bank, monkeypatch):
+async def interrupt_report(bank, monkeypatch, late_payee, **fields):
+    """Dispute 5,000 while another 3,000 overtakes the block, and return the fields for a retry."""
     await bank.send(bank.me, bank.mule, 5_000)
-    commit, fields = servicer.ReportFiling._commit, {"kind": TAKEOVER, "since_s": 600, "request_id": bank.new_id()}
+    commit, fields = servicer.ReportFiling._commit, {"kind": TAKEOVER, "request_id": bank.new_id(), **fields}
 
     async def interrupted(*arguments):
         monkeypatch.undo()
-        await bank.send(bank.me, bank.other, 3_000)
+        await bank.send(bank.me, late_payee, 3_000)
         await commit(*arguments)
         raise UnknownOutcomeError("leadership was lost")
 
     monkeypatch.setattr(servicer.ReportFiling, "_commit", interrupted)
     with pytest.raises(AbortedError, match="leadership was lost"):
         await bank.report(**fields)
+    return fields
+
+
+async def test_a_retry_adds_the_payment_that_overtook_the_block_and_touches_no_later_one(bank, monkeypatch):
+    fields = await interrupt_report(bank, monkeypatch, bank.other, since_s=600)
     bank.wait(700)
     bank.node.set_pin(bank.me.account, PIN)
     offer_waiting_bank_transfers(bank)
@@ -209,7 +215,25 @@ async def test_a_retry_adds_the_payment_that_overtook_the_block_and_touches_no_l
     for _ in range(2):
         answer = await bank.report(**fields)
         assert (answer.duplicate, answer.disputed_minor, answer.cancelled_minor) == (True, 8_000, 0)
-    assert bank.held(bank.mule) == [5_000]
+    assert (answer.held_minor, bank.held(bank.mule)) == (8_000, [5_000])
+
+
+async def test_a_later_payment_does_not_change_the_payee_of_a_retried_report(bank, monkeypatch):
+    fields = await interrupt_report(bank, monkeypatch, bank.mule)
+    bank.node.set_pin(bank.me.account, PIN)
+    await bank.send(bank.me, bank.other, 1_000)
+    assert ((await bank.report(**fields)).disputed_minor, bank.held(bank.mule, bank.other)) == (8_000, [8_000, 0])
+
+
+@pytest.mark.parametrize(("retry_s", "held_minor"), [(1_800, [5_000, 3_000]), (3_700, [0, 0])])
+async def test_a_retry_holds_nothing_beyond_the_end_of_the_first_holds(bank, monkeypatch, retry_s, held_minor):
+    take_reports(bank.town, "report_hold_h = 1")
+    fields = await interrupt_report(bank, monkeypatch, bank.other, since_s=600)
+    bank.wait(retry_s)
+    assert (await bank.report(**fields)).duplicate
+    assert bank.held(bank.mule, bank.other) == held_minor
+    bank.wait(1_900)
+    assert bank.held(bank.mule, bank.other) == [0, 0]
 
 
 def offer_waiting_bank_transfers(bank):
