@@ -126,7 +126,7 @@ class FeedServicer(feed_pb2_grpc.FeedServiceServicer):
                 if (left_s := sent_at + FEED_HEARTBEAT_S - sources.monotonic()) > 0:
                     await self._signal.wait(position, min(left_s + _TIMER_SLACK_S, FEED_HEARTBEAT_S / 2))
                 page = Page(position, offset)
-            if page.has_content or sources.monotonic() - sent_at >= FEED_HEARTBEAT_S:
+            if page.has_content or sources.monotonic() >= sent_at + FEED_HEARTBEAT_S:
                 sent_at = sources.monotonic()
                 yield self._response(page, has_screening=request.screening)
             if has_entries and position > last and not request.only_stored:
