@@ -344,14 +344,14 @@ async def test_callbacks_for_a_whole_backlog_are_accepted_at_once(rig: Rig) -> N
     assert all(map(rig.connector.note_callback, queries))
 
 
-@pytest.mark.parametrize(("sends", "skips_pause"), [(0, [False] * 3), (3, [True, False, False]), (6, [True] * 3)])
-async def test_only_sends_let_callbacks_skip_the_pause(rig: Rig, sends: int, skips_pause: list[bool]) -> None:
+@pytest.mark.parametrize(("sends", "callbacks", "skipped"), [(0, 10, 0), (3, 10, 1), (6, 10, 3), (6, 0, 0)])
+async def test_only_sends_let_callbacks_skip_the_pause(rig: Rig, sends: int, callbacks: int, skipped: int) -> None:
     for number in range(1, sends + 1):
         await rig.buy(AFRICAS_TALKING, number)
     await rig.work()
     await rig.exchange.wait(5)
     await rig.work()  # Queries cause no callbacks.
-    for number in range(10):
+    for number in range(callbacks):
         rig.connector.note_callback(pb.QueryRequest(partner="alpha", provider_reference=f"forged {number}"))
     with patch("connectors.connector.BATCH_MAX", 2):
-        assert [await rig.connector._callbacks_step() for _ in range(3)] == skips_pause
+        assert sum([await rig.connector._callbacks_step() for _ in range(5)]) == skipped
