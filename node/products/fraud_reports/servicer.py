@@ -274,16 +274,18 @@ class ReportFiling:
         A retry does this too, because the first call may have been interrupted after the block. It holds money only
         until the report's first holds end.
         """
-        view, end_ns = self._view, report.time_ns + settings.report_hold_h * HOUR_NS
+        view = self._view
+        end_ns = report.hold_end_ns or report.watch_end_ns or report.time_ns + settings.report_hold_h * HOUR_NS
         bounds = report.time_ns - HOUR_NS, report.time_ns, cases.filed_position(self._store, report)
-        named = await asyncio.to_thread(holds.disputed_in, view, report.account, request, *bounds)
+        named = await asyncio.to_thread(holds.disputed_in, view, report.account, request, *bounds, report.payments)
         unseen = [one for one in named if one.position > report.read_position]
         for _ in range(ATTEMPTS_MAX if unseen else 0):
             transaction = Transaction(self._store, view.time_ns(), "customer")
             report = transaction.read_or_empty(REPORT, report.number)
             late = cases.unreported(unseen, [report, *cases.made_by(self._store, report.account)])
-            if not late or report.state != pb.REPORT_STATE_OPEN or (hold_ns := end_ns - transaction.now_ns) < NS:
+            if not late or report.state != pb.REPORT_STATE_OPEN:
                 break
+            hold_ns = left_ns if (left_ns := end_ns - transaction.now_ns) >= NS else 0
             extended = await asyncio.to_thread(cases.extend, view, transaction, report.number, late, hold_ns)
             if await transaction.commit(self._parts.admission):
                 return extended

@@ -117,11 +117,12 @@ def payments_after(view: LedgerView, holder: int, received: StoredPayment) -> li
 
 def disputed_in(
     view: LedgerView, account: int, request: pb.ReportFraudRequest, since_ns: int, report_ns: int,
-    position_max: int | None = None,
+    position_max: int | None = None, reported: Iterable[str] = (),
 ) -> list[StoredPayment]:  # fmt: skip
     """Return the account's payments from `since_ns` on that a request made at `report_ns` names, newest first.
 
-    Payments after the log position `position_max` are ignored, also in finding the newest payee.
+    Payments after the log position `position_max` are ignored, also in finding the newest payee. The payees of the
+    `reported` payments count like that one.
     """
     recent = takewhile(lambda one: one.timestamp_ns >= since_ns, _payments_of(view, account, REPORTER_WALK_MAX))
     found = [one for one in recent if position_max is None or one.position <= position_max]
@@ -140,7 +141,9 @@ def disputed_in(
             # A phone asks for either in one field, and an outside account number can look like a receipt.
             return paid or [one for one in found if receipt_text(view.store, one) in numbers]
     of_day = (one for one in found if one.timestamp_ns > found[0].timestamp_ns - DAY_NS)
-    return [one for one in of_day if counterparty(view, account, one) == counterparty(view, account, found[0])]
+    known = *found[:1], *(payment_at(view.store, key) for key in reported)
+    payees = {counterparty(view, account, one) for one in known}
+    return [one for one in of_day if counterparty(view, account, one) in payees]
 
 
 def new_id() -> int:

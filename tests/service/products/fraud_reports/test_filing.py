@@ -188,14 +188,15 @@ async def test_a_payment_that_overtakes_the_block_joins_the_report(bank, monkeyp
     )
 
 
-async def interrupt_report(bank, monkeypatch, late_payee, **fields):
-    """Dispute 5,000 while another 3,000 overtakes the block, and return the fields for a retry."""
+async def interrupt_report(bank, monkeypatch, *late_payees, **fields):
+    """Dispute 5,000 while 3,000 to each late payee overtakes the block, and return the fields for a retry."""
     await bank.send(bank.me, bank.mule, 5_000)
     commit, fields = servicer.ReportFiling._commit, {"kind": TAKEOVER, "request_id": bank.new_id(), **fields}
 
     async def interrupted(*arguments):
         monkeypatch.undo()
-        await bank.send(bank.me, late_payee, 3_000)
+        for payee in late_payees:
+            await bank.send(bank.me, payee, 3_000)
         await commit(*arguments)
         raise UnknownOutcomeError("leadership was lost")
 
@@ -225,13 +226,21 @@ async def test_a_later_payment_does_not_change_the_payee_of_a_retried_report(ban
     assert ((await bank.report(**fields)).disputed_minor, bank.held(bank.mule, bank.other)) == (8_000, [8_000, 0])
 
 
-@pytest.mark.parametrize(("retry_s", "held_minor"), [(1_800, [5_000, 3_000]), (3_700, [0, 0])])
-async def test_a_retry_holds_nothing_beyond_the_end_of_the_first_holds(bank, monkeypatch, retry_s, held_minor):
-    take_reports(bank.town, "report_hold_h = 1")
+async def test_a_last_payment_to_somebody_else_does_not_hide_one_to_the_reported_payee(bank, monkeypatch):
+    fields = await interrupt_report(bank, monkeypatch, bank.mule, bank.other)
+    answer = await bank.report(**fields)
+    assert (answer.disputed_minor, bank.held(bank.mule, bank.other)) == (11_000, [8_000, 3_000])
+
+
+@pytest.mark.parametrize("later_hold_h", [1, 2, 9])
+@pytest.mark.parametrize(("retry_s", "held_minor"), [(5_400, [5_000, 3_000]), (7_300, [0, 0])])
+async def test_the_holds_of_a_retry_end_with_the_first_ones(bank, monkeypatch, later_hold_h, retry_s, held_minor):
+    take_reports(bank.town, "report_hold_h = 2")
     fields = await interrupt_report(bank, monkeypatch, bank.other, since_s=600)
+    take_reports(bank.town, f"report_hold_h = {later_hold_h}")
     bank.wait(retry_s)
-    assert (await bank.report(**fields)).duplicate
-    assert bank.held(bank.mule, bank.other) == held_minor
+    answer = await bank.report(**fields)
+    assert (answer.duplicate, answer.disputed_minor, bank.held(bank.mule, bank.other)) == (True, 8_000, held_minor)
     bank.wait(1_900)
     assert bank.held(bank.mule, bank.other) == [0, 0]
 
