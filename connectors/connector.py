@@ -79,7 +79,7 @@ class Connector:
         return True
 
     async def _callbacks_step(self) -> bool:
-        """Skip at most one pause for each batch of sends, which bounds the calls that forged callbacks can cause."""
+        """Return whether to skip the pause of `POLL_S`. Each batch of sends allows that once, which limits forgers."""
         if 0 < len(self._named) < BATCH_MAX:
             await asyncio.sleep(BATCH_WAIT_S)
         is_expected = min(len(self._named), self._callbacks_expected) >= BATCH_MAX
