@@ -221,7 +221,7 @@ class ReportFiling:
                 is_duplicate = not status and not transaction.savepoint()
                 if is_duplicate or await self._commit(transaction, report):
                     if report.has_blocked and not status:
-                        report = await self._with_late_payments(request, settings, report)
+                        report = await self._with_late_payments(request, report)
                     return self._response(status, draft, report, is_duplicate=is_duplicate)
         raise UnknownOutcomeError(
             "the ledger refused the report, but may have blocked the wallet; retry with the same ID"
@@ -250,8 +250,8 @@ class ReportFiling:
         if draft.proof != _STAFF and len(_counted(view, draft, earlier)) >= settings.reports_max:
             return CustomerStatus.TOO_MANY_REPORTS, report
         allowed = _reach(view, settings, draft, earlier)
-        report = replace(report, is_limited=not allowed.steps)
-        return OK, cases.open_case(view, transaction, report, allowed.hold_ns if allowed.steps and may_hold else 0)
+        report = replace(report, is_limited=not allowed.steps, hold_period_ns=allowed.hold_ns if allowed.steps else 0)
+        return OK, cases.open_case(view, transaction, report, report.hold_period_ns if may_hold else 0)
 
     async def _commit(self, transaction: Transaction, report: FraudReport) -> bool:
         """Log the block and the transaction in one entry. The block applies even if the transaction is refused."""
@@ -266,16 +266,13 @@ class ReportFiling:
         applied = await self._parts.admission.submit(commands=block + writes, transfers=transfers, groups=groups)
         return not any(one.status for one in applied.commands[len(block) :])
 
-    async def _with_late_payments(
-        self, request: pb.ReportFraudRequest, settings: Protection, report: FraudReport
-    ) -> FraudReport:
+    async def _with_late_payments(self, request: pb.ReportFraudRequest, report: FraudReport) -> FraudReport:
         """Add the payments that were applied after the report had read the wallet, but before its block.
 
-        A retry does this too, because the first call may have been interrupted after the block. It holds money only
-        until the report's first holds end.
+        A retry does this too, because the first call may have been interrupted after the block. A report that has
+        been decided stays as it is.
         """
         view = self._view
-        end_ns = report.hold_end_ns or report.watch_end_ns or report.time_ns + settings.report_hold_h * HOUR_NS
         bounds = report.time_ns - HOUR_NS, report.time_ns, cases.filed_position(self._store, report)
         named = await asyncio.to_thread(holds.disputed_in, view, report.account, request, *bounds, report.payments)
         unseen = [one for one in named if one.position > report.read_position]
@@ -285,8 +282,7 @@ class ReportFiling:
             late = cases.unreported(unseen, [report, *cases.made_by(self._store, report.account)])
             if not late or report.state != pb.REPORT_STATE_OPEN:
                 break
-            hold_ns = left_ns if (left_ns := end_ns - transaction.now_ns) >= NS else 0
-            extended = await asyncio.to_thread(cases.extend, view, transaction, report.number, late, hold_ns)
+            extended = await asyncio.to_thread(cases.extend, view, transaction, report.number, late)
             if await transaction.commit(self._parts.admission):
                 return extended
         return report

@@ -98,14 +98,13 @@ def open_case(view: LedgerView, transaction: Transaction, report: FraudReport, h
     return report
 
 
-def extend(
-    view: LedgerView, transaction: Transaction, number: int, late: Sequence[StoredPayment], hold_ns: int
-) -> FraudReport:
-    """Add payments to an open report, and place its holds again."""
+def extend(view: LedgerView, transaction: Transaction, number: int, late: Sequence[StoredPayment]) -> FraudReport:
+    """Add payments to an open report, and place its holds again for the rest of its hold period, if any is left."""
     before = transaction.read_or_empty(REPORT, number)
     keys, disputed_minor = (*before.payments, *map(key_of, late)), before.disputed_minor + sum(map(amount_of, late))
     report = cancel_waiting(view, transaction, replace(before, payments=keys, disputed_minor=disputed_minor))
-    report = holds.HoldPlan(view, transaction, report).place(0 if report.is_limited else hold_ns)
+    if (left_ns := report.time_ns + report.hold_period_ns - transaction.now_ns) >= NS:
+        report = holds.HoldPlan(view, transaction, report).place(left_ns)
     _write(view.store, transaction, report)
     return report
 

@@ -121,8 +121,8 @@ def disputed_in(
 ) -> list[StoredPayment]:  # fmt: skip
     """Return the account's payments from `since_ns` on that a request made at `report_ns` names, newest first.
 
-    Payments after the log position `position_max` are ignored, also in finding the newest payee. The payees of the
-    `reported` payments count like that one.
+    Payments after the log position `position_max` are ignored. A request that selects nothing names the last day's
+    payments to the newest payee, and to the payees of the `reported` payments.
     """
     recent = takewhile(lambda one: one.timestamp_ns >= since_ns, _payments_of(view, account, REPORTER_WALK_MAX))
     found = [one for one in recent if position_max is None or one.position <= position_max]

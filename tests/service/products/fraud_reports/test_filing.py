@@ -189,14 +189,14 @@ async def test_a_payment_that_overtakes_the_block_joins_the_report(bank, monkeyp
 
 
 async def interrupt_report(bank, monkeypatch, *late_payees, **fields):
-    """Dispute 5,000 while 3,000 to each late payee overtakes the block, and return the fields for a retry."""
+    """Dispute 5,000 while a payment to each late payee overtakes the block, and return the fields for a retry."""
     await bank.send(bank.me, bank.mule, 5_000)
     commit, fields = servicer.ReportFiling._commit, {"kind": TAKEOVER, "request_id": bank.new_id(), **fields}
 
     async def interrupted(*arguments):
         monkeypatch.undo()
         for payee in late_payees:
-            await bank.send(bank.me, payee, 3_000)
+            await (bank.pay(**BANK) if payee is BANK else bank.send(bank.me, payee, 3_000))
         await commit(*arguments)
         raise UnknownOutcomeError("leadership was lost")
 
@@ -243,6 +243,27 @@ async def test_the_holds_of_a_retry_end_with_the_first_ones(bank, monkeypatch, l
     assert (answer.duplicate, answer.disputed_minor, bank.held(bank.mule, bank.other)) == (True, 8_000, held_minor)
     bank.wait(1_900)
     assert bank.held(bank.mule, bank.other) == [0, 0]
+
+
+async def test_a_retry_keeps_the_hold_period_of_a_report_that_held_nothing(bank, monkeypatch):
+    take_reports(bank.town, "report_hold_h = 2")
+    monkeypatch.setattr(holds.HoldPlan, "_hold", lambda *_: 0)  # until the interruption
+    fields = await interrupt_report(bank, monkeypatch, bank.other, since_s=600)
+    assert bank.held(bank.mule) == [0]
+    take_reports(bank.town, "report_hold_h = 1")
+    bank.wait(5_400)
+    await bank.report(**fields)
+    assert bank.held(bank.other) == [3_000]
+
+
+async def test_a_retry_after_the_hold_period_cancels_a_waiting_payment_and_releases_no_hold(bank, monkeypatch):
+    offer_waiting_bank_transfers(bank)
+    take_reports(bank.town, "wait_from_minor = 1\nwait_h = 48\nreport_hold_h = 1\nwarns_of_scams = false")
+    fields = await interrupt_report(bank, monkeypatch, BANK, since_s=600)
+    bank.wait(3_700)
+    answer = await bank.report(**fields)
+    assert answer.cancelled_minor == answer.disputed_minor - 5_000 > 0
+    assert answer.held_minor == 5_000
 
 
 def offer_waiting_bank_transfers(bank):
