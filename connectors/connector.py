@@ -79,7 +79,10 @@ class Connector:
         return True
 
     async def _callbacks_step(self) -> bool:
-        """Return whether to skip the pause of `POLL_S`. Each batch of sends allows that once, which limits forgers."""
+        """Return whether to skip the pause of `POLL_S`.
+
+        Each batch of sends allows that once, which bounds the calls that forged callbacks can cause.
+        """
         if 0 < len(self._named) < BATCH_MAX:
             await asyncio.sleep(BATCH_WAIT_S)
         is_expected = min(len(self._named), self._callbacks_expected) >= BATCH_MAX
