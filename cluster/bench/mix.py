@@ -49,7 +49,8 @@ SHARES = {
     "save": 3,
 }  # fmt: skip
 _AT_ONCE = 250
-_FUNDS_MINOR, _FLOAT_MINOR, _LIMIT_MINOR = 5_000_000, 10**10, 500_000
+_FUNDS_MINOR, _FLOAT_MINOR = 5_000_000, 10**10
+_LIMIT_MINOR = 7_000_000  # the most that the sample terms allow, because no borrower repays during a run
 _PAID = frozenset({"ok", "provider_has_not_answered"})
 
 DRAIN_S_MAX, _POLL_S, _TIMEOUT_S = 300.0, 0.5, 10.0
