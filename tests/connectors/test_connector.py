@@ -234,7 +234,7 @@ async def test_a_failed_report_loses_neither_its_outcomes_nor_the_claims(rig: Ri
         await asyncio.sleep(1_000 * hangs)
         raise LookupError
 
-    with patch.object(rig.exchange.engine, "report", fail), patch.object(payments, "REPORT_WAIT_S", 0.01):
+    with patch.object(rig.exchange.reporting, "report", fail), patch.object(payments, "REPORT_WAIT_S", 0.01):
         for number in (1, 2):
             await rig.buy(AFRICAS_TALKING, number)
             await rig.connector.claim()

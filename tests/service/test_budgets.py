@@ -20,7 +20,9 @@ from node.ledger.columns import AccountKind
 from node.ledger.entry import decode_entry
 from node.outputs.callbacks.dispatch import Dispatcher
 from node.products.rails import orders, terms
+from node.products.rails.jobs.claims import Claims
 from node.products.rails.jobs.engine import OutgoingEngine
+from node.products.rails.jobs.reports import Reports
 from node.service.accounts.sub_accounts import opening
 from tests.service.one_node import PIN
 from tests.service.outputs.callbacks.office import URL, put_key
@@ -55,7 +57,7 @@ class Platform:
         self.town.node.account("system", "KES/partner-alpha", kind=AccountKind.AIRTIME, flags=0)
         self.town.document("rails", terms.check_document("", PLAN.encode()), PLAN.encode())
         self.bank.leader.view.order_makers[p.PAYMENT_KIND_BUY_AIRTIME] = orders.buy_airtime
-        self.engine = self.bank.business.parts.shared(OutgoingEngine)
+        self.engine, self.claims, self.reports = map(self.bank.business.parts.shared, (OutgoingEngine, Claims, Reports))
         self.credential = put_key(self.town.node, "shop", [self.bank.shop.account])
         self.callbacks = Dispatcher(self.bank.business.callbacks._shared, self.town.node.term)
 
@@ -88,10 +90,10 @@ class Platform:
             await self.call_back()
 
     async def deliver(self, payments):
-        await self.engine.claim([rails_pb2.Capacity(partner="alpha", sends_max=COUNT)])
+        await self.claims.claim([rails_pb2.Capacity(partner="alpha", sends_max=COUNT)])
         for outcome in (rails_pb2.OUTCOME_ACCEPTED, rails_pb2.OUTCOME_SETTLED):
             usual = {"partner": "alpha", "outcome": outcome, "discount_minor": 100}
-            await self.engine.report([rails_pb2.Report(payment_id=one.payment_id, **usual) for one in payments])
+            await self.reports.report([rails_pb2.Report(payment_id=one.payment_id, **usual) for one in payments])
         assert not self.engine.schedule.entries
 
     async def request(self, payments):

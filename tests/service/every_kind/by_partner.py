@@ -10,8 +10,9 @@ from node.ledger.columns import AccountKind
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import Signer
 from node.products.rails import terms
+from node.products.rails.jobs.claims import Claims
 from node.products.rails.jobs.crediting import IncomingPayments
-from node.products.rails.jobs.engine import OutgoingEngine
+from node.products.rails.jobs.reports import Reports
 from node.products.rails.records.destinations import BANK_ACCOUNT, BankAccount
 from node.service.product import NodeParts
 from node.service.rpc.guard import Guard
@@ -49,9 +50,9 @@ class ToInstitution(Way):
             case.town.commands([BANK_ACCOUNT.put(case.payer.account, own)])
 
     async def finish(self, case: Case, number: int) -> Outcome | None:
-        engine = _parts(case).shared(OutgoingEngine)
-        await engine.claim([pb.Capacity(partner="hub", sends_max=200)])
-        (standing,) = await engine.report(
+        parts = _parts(case)
+        await parts.shared(Claims).claim([pb.Capacity(partner="hub", sends_max=200)])
+        (standing,) = await parts.shared(Reports).report(
             [pb.Report(payment_id=raw(number), partner="hub", outcome=pb.OUTCOME_SETTLED)]
         )
         assert not standing.is_reserved

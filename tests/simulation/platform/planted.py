@@ -55,7 +55,7 @@ FAULTS = {
         "products.overdraft.jobs:Collector._repayment", "control, amount_minor,",
         "control, amount_minor - 1,",
     ),
-    "send_is_forgotten": ("products.rails.jobs.engine:OutgoingEngine._intend", ", send_time_ns=now_ns", ""),
+    "send_is_forgotten": ("products.rails.jobs.claims:Claims._intend", ", send_time_ns=now_ns", ""),
     "time_out_refunds_sent_payment": (
         "products.rails.jobs.engine:OutgoingEngine._review_overdue", "standing.may_be_sent", "True",
     ),

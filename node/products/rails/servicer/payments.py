@@ -16,8 +16,10 @@ from kibubu.rails.v1 import rails_pb2_grpc
 
 from node.ledger.statuses import PaymentKind
 from node.products.rails.jobs import monitoring
+from node.products.rails.jobs.claims import Claims
 from node.products.rails.jobs.crediting import IncomingPayments
-from node.products.rails.jobs.engine import BATCH_MAX, OutgoingEngine
+from node.products.rails.jobs.engine import BATCH_MAX
+from node.products.rails.jobs.reports import Reports
 from node.products.rails.orders import OutgoingQuotes
 from node.products.rails.records import destinations
 from node.products.rails.rules import booking
@@ -37,7 +39,8 @@ REPORT_WAIT_S = 1.5  # half of the time that a connector gives one call
 class ConnectorServicer(ProductServicer, rails_pb2_grpc.ConnectorServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)
-        self._engine, self._lookups = parts.shared(OutgoingEngine), parts.shared(OutgoingQuotes).lookups
+        self._claims, self._reports = parts.shared(Claims), parts.shared(Reports)
+        self._lookups = parts.shared(OutgoingQuotes).lookups
         self._incoming = parts.shared(IncomingPayments)
 
     @leader_only
@@ -48,7 +51,7 @@ class ConnectorServicer(ProductServicer, rails_pb2_grpc.ConnectorServiceServicer
         check_count("reports", len(request.reports), BATCH_MAX)
         if len(request.claim_id) not in (0, 16):
             raise InvalidRequestError(f"claim_id: must be empty or have 16 bytes, has {len(request.claim_id)}")
-        claiming = self._engine.claim(request.capacities, request.claim_id.hex())
+        claiming = self._claims.claim(request.capacities, request.claim_id.hex())
         reporting = self._try_report(request.reports)
         (sends, queries), is_reported = await asyncio.gather(claiming, reporting)
         response = pb.ClaimPaymentsResponse(is_reported=is_reported)
@@ -62,7 +65,7 @@ class ConnectorServicer(ProductServicer, rails_pb2_grpc.ConnectorServiceServicer
         try:
             if reports:
                 async with asyncio.timeout(REPORT_WAIT_S):
-                    await self._engine.report(reports)
+                    await self._reports.report(reports)
         except Exception:  # If the error persists, ReportOutcomes raises it.
             return False
         return True
@@ -72,7 +75,7 @@ class ConnectorServicer(ProductServicer, rails_pb2_grpc.ConnectorServiceServicer
         check_count("reports", len(request.reports), BATCH_MAX)
         check_count("balances", len(request.balances), PARTNERS_IN_CLAIM_MAX)
         await monitoring.recording_balances(self._view, request.balances).commit(self._admission)
-        standings = await self._engine.report(request.reports)
+        standings = await self._reports.report(request.reports)
         return pb.ReportOutcomesResponse(
             states=[one.public_state if one is not None else pb.STATE_UNSPECIFIED for one in standings]
         )
@@ -80,7 +83,7 @@ class ConnectorServicer(ProductServicer, rails_pb2_grpc.ConnectorServiceServicer
     @leader_only
     async def RequestQueries(self, request: pb.RequestQueriesRequest, context: Any) -> pb.RequestQueriesResponse:
         check_count("queries", len(request.queries), BATCH_MAX)
-        return pb.RequestQueriesResponse(found=await self._engine.request_queries(request.queries))
+        return pb.RequestQueriesResponse(found=await self._reports.request_queries(request.queries))
 
     @leader_only
     async def ClaimLookups(self, request: pb.ClaimLookupsRequest, context: Any) -> pb.ClaimLookupsResponse:

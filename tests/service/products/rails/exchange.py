@@ -14,8 +14,10 @@ from node.business_wiring import BusinessApi
 from node.installed import APPROVAL_POLICIES
 from node.ledger.columns import AccountKind
 from node.products.rails import orders, terms
+from node.products.rails.jobs.claims import Claims
 from node.products.rails.jobs.crediting import IncomingPayments
 from node.products.rails.jobs.engine import OutgoingEngine
+from node.products.rails.jobs.reports import Reports
 from node.products.rails.product import PRODUCT
 from node.products.rails.records.incoming import incoming_id
 from node.products.rails.rules.books import key_of_reference
@@ -52,7 +54,7 @@ async def purchase_in_review(street: Street, parts: NodeParts) -> bytes:
     plan = PLAN.replace('"beta"', '"alpha"').encode()
     street.town.document("rails", terms.check_document("", plan), plan)
     payment_id = await street.id_of((await street.pay(kind=kind, payee=ALPHA)).receipt)
-    await engine.claim([pb.Capacity(partner="alpha", sends_max=1)])
+    await parts.shared(Claims).claim([pb.Capacity(partner="alpha", sends_max=1)])
     street.wait(1_000)
     await engine.poll()
     return payment_id
@@ -109,6 +111,7 @@ class Exchange:
         config: Any = SimpleNamespace(airtime_provider="connectors")
         view.order_makers.update(PRODUCT.order_makers(self.parts, config))
         self.engine = self.parts.shared(OutgoingEngine)
+        self.claiming, self.reporting = self.parts.shared(Claims), self.parts.shared(Reports)
         tariffs = TariffsInForce(store, view.tariffs)
         self._servicers = [
             (pb, ConnectorServicer(self.parts)),

@@ -145,7 +145,7 @@ async def test_refused_discount_does_not_keep_the_payer_waiting(node, exchange):
 async def in_review(exchange, count):
     for number in range(2, count + 1):
         await exchange.buy(number)
-    await exchange.engine.claim([pb.Capacity(partner="alpha", sends_max=count)])
+    await exchange.claiming.claim([pb.Capacity(partner="alpha", sends_max=count)])
     for number in range(1, count + 1):
         await exchange.report(number, pb.OUTCOME_ACCEPTED, discount_minor=200, provider_reference="shared")
     await exchange.wait(OVERDUE_S)
@@ -296,7 +296,7 @@ async def test_overtaken_answer_does_not_hold_back_the_others_of_its_batch(excha
     await exchange.claim()
     overtake_next_entry(exchange, outgoing.OutgoingState.FAILED)
     usual = {"partner": "alpha", "outcome": pb.OUTCOME_SETTLED, "discount_minor": 200}
-    standings = await exchange.engine.report([pb.Report(payment_id=raw(one), **usual) for one in (1, 2)])
+    standings = await exchange.reporting.report([pb.Report(payment_id=raw(one), **usual) for one in (1, 2)])
     assert [one.public_state for one in standings] == [pb.STATE_FAILED, pb.STATE_SETTLED]
     assert exchange.money() == (PRICE_MINOR, PRICE_MINOR - 200)
 
@@ -307,7 +307,7 @@ async def test_derived_state_is_the_stored_one(node, exchange, outcome, is_incom
     sent = exchange.engine.schedule.entries[1].standing
     assert sent == outgoing.standing_of(node.store, sent.payment)
     report = pb.Report(payment_id=raw(1), partner="alpha", outcome=outcome, is_incomplete=is_incomplete, detail="x")
-    assert await exchange.engine.report([report]) == [outgoing.standing_of(node.store, sent.payment)]
+    assert await exchange.reporting.report([report]) == [outgoing.standing_of(node.store, sent.payment)]
 
 
 @pytest.mark.parametrize(("rules", "action"), [(ruleset.NEWEST, "put_documents"), (ruleset.SAFEGUARDS, "put_document")])

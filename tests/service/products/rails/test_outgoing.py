@@ -380,7 +380,7 @@ async def test_batch_is_settled_in_one_entry_although_a_transfer_id_is_used_up(e
     await exchange.claim()
     await exchange.leader.admission.submit(transfers=pack_chain(derived_id(2, purpose), [Leg(1, 1, 1, 1, 404)]))
     before, settled = exchange.node.store.applied_position, {"outcome": pb.OUTCOME_SETTLED, "discount_minor": 10}
-    await exchange.engine.report([pb.Report(payment_id=raw(one), partner="alpha", **settled) for one in (1, 2, 3)])
+    await exchange.reporting.report([pb.Report(payment_id=raw(one), partner="alpha", **settled) for one in (1, 2, 3)])
     assert exchange.money() == (3 * PRICE_MINOR, 3 * (PRICE_MINOR - 10))
     assert exchange.node.store.applied_position == before + 1
 

@@ -78,15 +78,15 @@ async def test_a_late_copy_neither_sends_nor_refunds(exchange, event):
 
 async def test_a_slow_first_attempt_cannot_refund_what_its_retry_has_returned(exchange, monkeypatch):
     await exchange.buy(1)
-    intend = exchange.engine._intend_or_set_aside
+    intend = exchange.claiming._intend_or_set_aside
 
     async def overtaken(*arguments):
         intended = await intend(*arguments)
-        assert await exchange.engine._claim_again([pb.Capacity(partner="alpha")], FIRST.hex())
+        assert await exchange.claiming._claim_again([pb.Capacity(partner="alpha")], FIRST.hex())
         freeze(exchange)
         return intended
 
-    monkeypatch.setattr(exchange.engine, "_intend_or_set_aside", overtaken)
+    monkeypatch.setattr(exchange.claiming, "_intend_or_set_aside", overtaken)
     assert await sends(exchange, FIRST) == []
     await exchange.wait(1)
     assert exchange.money() == (PRICE_MINOR, 0)

@@ -101,7 +101,7 @@ async def test_endings_of_several_entries_are_those_built_record_by_record(node,
         pb.Report(payment_id=raw(one), partner="alpha", outcome=outcomes[one % 2], discount_minor=9)
         for one in (5, 2, 6, 1, 4)
     ]
-    await exchange.engine.report(reports)
+    await exchange.reporting.report(reports)
     if is_on_disk:
         node.store.checkpoint(wait=True)
     reader, last = FeedReader(node.store, exchange.leader.view), node.store.applied_position
