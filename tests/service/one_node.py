@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
@@ -77,6 +78,16 @@ class OneNode:
         if but_apply:
             self.write(data)
         callback(ProposalOutcome(ProposalStatus.UNKNOWN))
+
+    def before_next_entry(self, change: Callable[[], object]) -> None:
+        """Make a change after the leader has built its next entry, and before that entry is applied."""
+
+        def propose(data: bytes, callback: ProposalCallback) -> None:
+            del self.propose
+            change()
+            self.propose(data, callback)
+
+        self.propose = propose  # type: ignore[method-assign]
 
     def read_index(self, callback: ReadCallback) -> None:
         callback(self.store.applied_position if self.is_leader else None)

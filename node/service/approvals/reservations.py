@@ -22,6 +22,7 @@ from node.service import sources
 from node.service.accounts.freezes import has_legal_freeze
 from node.service.accounts.sub_accounts import owner_of
 from node.service.approvals.maker_checker import State
+from node.service.records.transaction import Transaction
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import InvalidRequestError
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
@@ -53,27 +54,32 @@ def reserved_payment(store: LedgerStore, payment_id: int, status: int) -> Stored
     return stored if len(stored.legs) and not int(stored.legs[0]["status"]) else None
 
 
-async def end_reservation(store: LedgerStore, admission: Admission, transfers: bytes) -> Records:
-    """Submit the posts or voids of a decision, and return the reply to the first.
+async def end_reservation(
+    store: LedgerStore, admission: Admission, transfers: bytes, transaction: Transaction | None = None
+) -> Records:
+    """Submit the posts or voids of a decision with the transaction's writes, and return the reply to the first.
 
-    Their IDs are derived from the reservation, so a retry is recognised. Someone could block the decision by using such
-    an ID for a manual transfer. If that has happened and the money is still reserved, they are sent with random IDs.
+    Their IDs are derived from the reservation, so a retry is recognised. A manual transfer or a refused group can use
+    such an ID up. If that has happened and the money is still reserved, they are sent with random IDs.
     """
     ends = np.frombuffer(bytearray(transfers), TRANSFER)
-    replies = await _submit(store, admission, ends)
-    if np.isin(replies["status"], _ID_IS_USED).any() and _still_reserved(store, ends[:1]):
+    replies = await _submit(store, admission, ends, transaction)
+    was_group_refused = (replies["status"] == Status.LINKED_CHAIN_FAILED).all()
+    if (was_group_refused or np.isin(replies["status"], _ID_IS_USED).any()) and _still_reserved(store, ends[:1]):
         ids = np.frombuffer(sources.random_bytes(16 * len(ends)), "<u8")
         ends["id_lo"], ends["id_hi"] = ids[::2], ids[1::2]
-        replies = await _submit(store, admission, ends)
+        replies = await _submit(store, admission, ends, transaction)
     first: Records = replies[0]
     return first
 
 
-async def _submit(store: LedgerStore, admission: Admission, ends: Records) -> Records:
+async def _submit(store: LedgerStore, admission: Admission, ends: Records, transaction: Transaction | None) -> Records:
     posted = _still_reserved(store, ends[ends["flags"] & TransferFlag.POST > 0])
     accounts = {int(one[side]) for one in posted for side in ("debit_account", "credit_account")}
     check_not_frozen(store, sorted(accounts), admission.unapplied_commands())
-    return (await admission.submit(transfers=ends.tobytes())).replies
+    commands = transaction.commands() if transaction is not None else []
+    groups = [(len(commands), len(ends))] if commands else []
+    return (await admission.submit(commands=commands, transfers=ends.tobytes(), groups=groups)).replies
 
 
 def _still_reserved(store: LedgerStore, ends: Records) -> list[Records]:

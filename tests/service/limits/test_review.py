@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from kibubu.review.v1 import review_pb2 as pb
 
-from node.products.fraud_review.rules.verdicts import OPINIONS, OPINIONS_MAX, Opinion, command_for
+from node.products.fraud_review.rules.verdicts import OPINIONS_MAX, Opinion, with_opinion
 from node.service import limits
 from node.service.rpc.errors import InvalidRequestError
 from tests.service.limits.borders import at_most, text_of
@@ -31,12 +31,10 @@ async def test_bytes_of_an_analysts_name_and_comment(office: Office) -> None:
 def test_analysts_of_one_payment() -> None:
     opinions = list[Opinion]()
     for number in range(OPINIONS_MAX):
-        opinions = (
-            OPINIONS.written_by(command_for(1, opinions, number, Opinion(f"analyst{number}", "release", ""))) or []
-        )
+        opinions = with_opinion(opinions, Opinion(f"analyst{number}", "release", ""))
     with pytest.raises(InvalidRequestError, match="at most"):
-        command_for(1, opinions, OPINIONS_MAX, Opinion("another", "release", ""))
-    replaced = OPINIONS.written_by(command_for(1, opinions, OPINIONS_MAX, Opinion("analyst0", "refuse", "")))
+        with_opinion(opinions, Opinion("another", "release", ""))
+    replaced = with_opinion(opinions, Opinion("analyst0", "refuse", ""))
     assert replaced == [*opinions[1:], Opinion("analyst0", "refuse", "")]
 
 

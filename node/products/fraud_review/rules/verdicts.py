@@ -1,8 +1,8 @@
 """Decides held payments.
 
-An analyst's opinion is stored first. The verdict is applied once as many different analysts agree as the amount
-requires. Both steps are safe to retry: an opinion replaces only a known version, and the IDs of the verdict's transfers
-are derived from the payment's ID.
+The verdict is applied once as many different analysts agree as the amount requires. The opinion that completes their
+number and the verdict's transfers are one atomic group. A retry is safe, because the IDs of those transfers are derived
+from the payment's ID.
 """
 
 from __future__ import annotations
@@ -10,21 +10,19 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from kibubu.raft.v1 import raft_pb2
-
 from node.ledger.columns import AccountKind, Column
 from node.ledger.records import Records
-from node.ledger.statuses import CommandStatus
 from node.payments.kinds import terms_of
 from node.payments.plan import pack_chain_verdict, pack_verdict
-from node.service.approvals.maker_checker import approvers_missing
-from node.service.approvals.reservations import end_reservation
+from node.service.approvals.maker_checker import State, approvers_missing
+from node.service.approvals.reservations import end_reservation, state_of
 from node.service.fraud.thresholds import Thresholds
 from node.service.payments import screening
 from node.service.payments.fraud_reports import report_disputing
 from node.service.payments.waits import with_reservation
 from node.service.records.codecs import ID_KEY, plain_json
 from node.service.records.record_type import RecordType
+from node.service.records.transaction import Transaction
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import is_same_person
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
@@ -32,7 +30,6 @@ from node.storage.books.ledger_store import LedgerStore, StoredPayment
 from node.storage.books.reservations import HeldChain
 
 OPINIONS_MAX = 20
-RACES_MAX = 5  # attempts to store an opinion while other analysts store theirs
 RELEASE, REFUSE = "release", "refuse"
 
 
@@ -63,19 +60,26 @@ class Verdicts:
 
         If the payment no longer `waits`, no opinion is stored and the ledger replies with the first verdict.
         """
+        # A concurrent opinion would make the ledger refuse this group, which would use up the verdict's IDs.
+        name, unapplied = (OPINIONS.name, OPINIONS.key(payment_id)), self._admission.unapplied_commands
+        while any((one.put_document.kind, one.put_document.key) == name for one in unapplied()):
+            await self._admission.submit()  # An empty entry, which is applied after them.
         releases = opinion.verdict == RELEASE
-        if waits:
+        transaction = Transaction(self._store, self._store.last_timestamp_ns, opinion.analyst)
+        if waits and state_of(self._store, stored) is State.PENDING:
             if not isinstance(stored, HeldChain):
                 self._check_payment(stored, releases=releases)
-            needed = analysts_needed(self._thresholds(), stored)
-            opinions = await self._record(payment_id, opinion)
+            if opinion not in (opinions := transaction.read(OPINIONS, payment_id) or []):
+                transaction.put(OPINIONS, payment_id, opinions := with_opinion(opinions, opinion))
             agreeing = [one.analyst for one in opinions if one.verdict == opinion.verdict]
-            if missing := approvers_missing(needed, agreeing):
+            if missing := approvers_missing(analysts_needed(self._thresholds(), stored), agreeing):
+                if not await transaction.commit(self._admission):
+                    raise NotAppliedError("another analyst is deciding this payment; nothing was applied, so try again")
                 return Decided(missing, None)
         transfers = verdict_of(stored, payment_id, opinion.analyst.encode(), release=releases)
         if releases and not isinstance(stored, HeldChain):
             transfers = with_reservation(self._store, transfers, stored.transfers)
-        return Decided(0, await end_reservation(self._store, self._admission, transfers))
+        return Decided(0, await end_reservation(self._store, self._admission, transfers, transaction))
 
     def _check_payment(self, stored: StoredPayment, *, releases: bool) -> None:
         """Raise InvalidRequestError if the payment cannot get this verdict.
@@ -95,30 +99,13 @@ class Verdicts:
         if releases and (number := report_disputing(self._store, stored)):
             raise InvalidRequestError(f"verdict: must be refuse, unless fraud report {number} is rejected first")
 
-    async def _record(self, payment_id: int, opinion: Opinion) -> list[Opinion]:
-        """Store an opinion unless it is stored already, and return all opinions."""
-        for _ in range(RACES_MAX):
-            before = OPINIONS.newest(self._store, payment_id)
-            opinions, version = (before.value, before.version) if before is not None else ([], 0)
-            if opinion in opinions:
-                return opinions
-            applied = await self._admission.submit(commands=[command_for(payment_id, opinions, version, opinion)])
-            status = applied.commands[0].status
-            if status in (CommandStatus.OK, CommandStatus.EXISTS):
-                return OPINIONS.read(self._store, payment_id) or []
-            if status != CommandStatus.DOCUMENT_VERSION_DIFFERS:
-                raise InvalidRequestError(f"comment: {CommandStatus(status).name.lower()}")
-        raise NotAppliedError(
-            "other analysts are deciding this payment at the same time; nothing was applied, so try again"
-        )
 
-
-def command_for(payment_id: int, opinions: list[Opinion], version: int, opinion: Opinion) -> raft_pb2.Command:
-    """Return the command that adds an opinion or replaces the analyst's earlier one. Raises InvalidRequestError."""
+def with_opinion(opinions: list[Opinion], opinion: Opinion) -> list[Opinion]:
+    """Add an opinion, in place of the analyst's earlier one. Raises InvalidRequestError."""
     kept = [one for one in opinions if not is_same_person(one.analyst, opinion.analyst)]
     if len(kept) >= OPINIONS_MAX:
         raise InvalidRequestError(f"analyst: at most {OPINIONS_MAX} analysts may give an opinion on one payment")
-    return OPINIONS.put(payment_id, [*kept, opinion], author=opinion.analyst, replaces_version=version)
+    return [*kept, opinion]
 
 
 def verdict_of(stored: StoredPayment | HeldChain, payment_id: int, analyst: bytes, *, release: bool) -> bytes:

@@ -16,6 +16,7 @@ from kibubu.review.v1 import review_pb2, review_pb2_grpc
 from prometheus_client import CollectorRegistry
 
 from kibubu_shared.admin.access.certificates import ensure_certificates, tls_paths
+from node.ledger import ruleset
 from node.ledger.columns import Column
 from node.ledger.entry import encode_entry
 from node.ledger.records import leg_id
@@ -25,7 +26,7 @@ from node.payments.plan import HOLD_TIMEOUT_S, VERDICT_LEG
 from node.products.fraud_review.rules.labels import KIND as LABELS
 from node.products.fraud_review.rules.labels import Labels
 from node.products.fraud_review.rules.queue import ReviewQueue
-from node.products.fraud_review.rules.verdicts import Verdicts
+from node.products.fraud_review.rules.verdicts import OPINIONS, Opinion, Verdicts
 from node.products.pay_requests.records import PayRequests
 from node.service.fraud.client import FraudClient
 from node.service.fraud.rules import KIND as RULES
@@ -228,7 +229,64 @@ async def test_above_an_amount_two_different_analysts_must_agree(office: Office)
     assert len(office.node.store.document_versions("review", payment_id.hex())) == 3
 
 
-async def test_two_who_speak_at_once_are_both_heard(office: Office) -> None:
+@pytest.mark.parametrize("rules", [ruleset.NEWEST, ruleset.SAFEGUARDS])
+async def test_leader_change_leaves_no_deciding_opinion_without_its_verdict(office: Office, rules: int) -> None:
+    office.node.put_rules(rules)
+    payment_id = await office.hold(7)
+    office.node.immediate = False
+    deciding = asyncio.create_task(office.decide(payment_id, RELEASE))
+    await office.node.until_waiting()
+    office.node.lose_next(but_apply=True)
+    with pytest.raises(grpc.RpcError, match="unknown"):
+        await deciding
+    office.node.immediate = True
+    shown = (await office.get(payment_id)).payment
+    assert (shown.state, len(shown.opinions)) == (review_pb2.REVIEW_STATE_RELEASED, 1)
+    assert (await office.decide(payment_id, RELEASE)).duplicate
+
+
+@pytest.mark.parametrize("rules", [ruleset.NEWEST, ruleset.SAFEGUARDS])
+async def test_of_two_simultaneous_verdicts_only_the_first_is_recorded(office: Office, rules: int) -> None:
+    office.node.put_rules(rules)
+    payment_id = await office.hold(7)
+    office.node.immediate = False
+    first = asyncio.create_task(office.decide(payment_id, RELEASE, "amina"))
+    await office.node.until_waiting()
+    second = asyncio.create_task(office.decide(payment_id, REFUSE, "baraka"))
+    await office.node.until_waiting(2)
+    office.node.immediate = True
+    while office.node.waiting:
+        office.node.apply_next()
+    assert [(await one).status_name for one in (first, second)] == ["ok", "id_used_for_another_transfer"]
+    (label,) = (await office.stub.ListLabels(review_pb2.ListLabelsRequest(page_token=f"review:{0:032x}"))).labels
+    assert (label.is_fraud, label.author) == (False, "amina")
+
+
+async def test_verdict_moves_no_money_if_an_opinion_that_it_counted_has_changed(office: Office) -> None:
+    office.node.put_rules()
+    await office.set_thresholds("two_person_above_minor = 0")
+    payment_id = await office.hold(7)
+    await office.decide(payment_id, RELEASE, "amina")
+    changed = OPINIONS.command(7, [Opinion("amina", "refuse", "")]).put_document
+    office.node.before_next_entry(lambda: office.node.command(put_document=changed))
+    assert (await office.decide(payment_id, RELEASE, "baraka")).state == review_pb2.REVIEW_STATE_WAITING
+    assert office.balance("otieno") == (1_000_000, 0)
+    await office.decide(payment_id, RELEASE, "amina")
+    assert (await office.decide(payment_id, RELEASE, "baraka")).status_name == "ok"
+    assert office.balance("otieno") == (1_000_000 + AMOUNT, 0)
+
+
+@pytest.mark.parametrize("rules", [ruleset.NEWEST, ruleset.SAFEGUARDS])
+async def test_retry_applies_the_verdict_of_an_opinion_that_an_earlier_release_stored(office: Office, rules: int):
+    office.node.put_rules(rules)
+    payment_id = await office.hold(7)
+    office.node.command(put_document=OPINIONS.command(7, [Opinion("amina", "release", "")]).put_document)
+    assert (await office.decide(payment_id, RELEASE)).state == review_pb2.REVIEW_STATE_RELEASED
+
+
+@pytest.mark.parametrize("rules", [ruleset.NEWEST, ruleset.SAFEGUARDS])
+async def test_two_who_speak_at_once_are_both_heard(office: Office, rules: int) -> None:
+    office.node.put_rules(rules)
     await office.set_thresholds("two_person_above_minor = 0")
     payment_id = await office.hold(7)
     said = await asyncio.gather(*(office.decide(payment_id, RELEASE, name) for name in ("amina", "baraka")))
@@ -237,8 +295,10 @@ async def test_two_who_speak_at_once_are_both_heard(office: Office) -> None:
     assert len((await office.get(payment_id)).payment.opinions) == 2
 
 
-async def test_nobody_speaks_for_analysts_or_keeps_them_from_deciding_by_hand(office: Office) -> None:
+@pytest.mark.parametrize("rules", [ruleset.NEWEST, ruleset.SAFEGUARDS])
+async def test_nobody_speaks_for_analysts_or_keeps_them_from_deciding_by_hand(office: Office, rules: int) -> None:
     """By a transfer of the raw ledger under the id that the verdict will have."""
+    office.node.put_rules(rules)
     payment_id, people = await office.hold(7), office.people
     for leg in range(3):
         squatted = transfer(leg_id(7, VERDICT_LEG + leg), people["issuance"], people["fees"], 1)
