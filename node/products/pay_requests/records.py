@@ -29,6 +29,7 @@ from node.ledger.tiers import NS
 from node.payments.kinds import MERCHANT_KEYS, KindTerms
 from node.payments.plan import derived_id
 from node.products.pay_requests.terms import PAY_REQUEST_OF_BILLER, PAY_REQUEST_OF_TILL
+from node.service import sources
 from node.service.operations import stored as operations
 from node.service.operations.operation_limits import ANSWER_S_DEFAULT, REQUESTS_OF_BUSINESS_MAX
 from node.service.operations.payment_orders import request_payment_hash
@@ -168,18 +169,16 @@ class PayRequests:
     def commands(self, new: pb.PayRequest, account: int) -> list[raft_pb2.Command]:
         """Return the commands that store a request and add it to the customer's list.
 
-        The ledger refuses the list if another version was written in the meantime.
+        Submit them as one atomic group. A refused group uses up its request IDs, so each attempt has new ones.
         """
         request_id = new.pay_request_id
         version = OPEN.version(self._store, account)
         new.number = version + 1
         ids = [one.pay_request_id for one in self.open_of(account) if one.pay_request_id != request_id]
         listing = pb.OpenPayRequests(pay_request_ids=[*ids, request_id])
-        stored_as = derived_id(_number(request_id), "asked")
-        listed_as = derived_id(_number(request_id), "listed", version)
         return [
-            REQUEST.put(request_id, new, request_id=stored_as, replaces_version=0),
-            OPEN.put(account, listing, request_id=listed_as, replaces_version=version),
+            REQUEST.put(request_id, new, request_id=sources.random_bytes(16), replaces_version=0),
+            OPEN.put(account, listing, request_id=sources.random_bytes(16), replaces_version=version),
         ]
 
     def state(self, request: pb.PayRequest) -> pb.PayRequestState.ValueType:

@@ -8,7 +8,7 @@ from typing import Any
 from kibubu.payments.v1 import payments_pb2 as pb
 from kibubu.payments.v1 import payments_pb2_grpc
 
-from node.ledger.statuses import CommandStatus, PaymentStatus, TransferCode
+from node.ledger.statuses import PaymentStatus, TransferCode
 from node.payments.status_categories import gsma_error
 from node.products.pay_requests import records
 from node.products.pay_requests.orders import pin_of_merchant
@@ -24,7 +24,6 @@ from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError, NotAppliedError
 from node.service.rpc.guard import leader_only
 
-_APPLIED = (CommandStatus.OK, CommandStatus.EXISTS)
 REVERSALS_SHOWN_MAX = 10
 
 
@@ -75,17 +74,19 @@ class PayRequestsServicer(ProductServicer, payments_pb2_grpc.PayRequestsServiceS
                 return _response(PaymentStatus.OK, before, state=state, duplicate=True)
         if obstacle := self._obstacle(new, account):
             raise self._guard.queue_full("pay_requests", obstacle)
+        commands = self._requests.commands(new, account)
+        if before is not None:  # Before the rules version ATOMIC_GROUPS, a request could be stored without its list.
+            del commands[0]
         self._parts.pipeline.claims.add(list_claim(account))
         try:
-            stored, listed = (await self._admission.submit(commands=self._requests.commands(new, account))).commands
+            applied = await self._admission.submit(commands=commands, groups=[(len(commands), 0)])
         finally:
             self._parts.pipeline.claims.discard(list_claim(account))
-        if stored.status not in _APPLIED or listed.status not in _APPLIED:
-            # Another leader's request intervened. A retry finds whatever was stored of this one, and lists it.
+        if any(one.status for one in applied.commands):
             raise NotAppliedError(
                 "another request to this customer was stored at the same time; retry with the same ID"
             )
-        return _response(PaymentStatus.OK, new, position=stored.position)
+        return _response(PaymentStatus.OK, new, position=applied.position)
 
     def _obstacle(self, new: pb.PayRequest, account: int) -> str:
         """Return why the customer's list cannot take the request now, or ""."""

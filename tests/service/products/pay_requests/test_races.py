@@ -1,4 +1,4 @@
-"""A request that ends during its approval is reported as unpaid only if no money moves."""
+"""Races of a request: it is stored only with its list, and is reported as unpaid only if no money moves."""
 
 import asyncio
 from contextlib import asynccontextmanager
@@ -8,7 +8,8 @@ import pytest
 from kibubu.business.v1.operations_pb2 import DECISION_CANCEL
 from kibubu.payments.v1 import payments_pb2 as pb
 
-from node.products.pay_requests.records import EXPIRE_S_DEFAULT
+from node.ledger import ruleset
+from node.products.pay_requests.records import EXPIRE_S_DEFAULT, OPEN, PayRequests
 from node.service.payments.calls import unpacked
 from node.service.payments.stages.risk import RiskCheck
 from node.service.rpc.errors import QueueFullError
@@ -22,9 +23,9 @@ AMOUNT_MINOR = 5_000
 class Due:
     """A request from a phone, or one from the API that is approved on the staged or the fast path."""
 
-    def __init__(self, shop, operation):
+    def __init__(self, shop, operation, payer=None):
         self.shop, self.operation, self.id = shop, operation, operation.operation_id if operation else raw(800)
-        self._fields = {"payer_msisdn": shop.customer.phone, "currency": "KES"}
+        self._fields = {"payer_msisdn": (payer or shop.customer).phone, "currency": "KES"}
 
     async def ask(self):
         request = pb.RequestPaymentRequest(
@@ -147,3 +148,42 @@ async def test_read_of_an_expired_request_does_not_wait_for_a_stuck_approval(sho
         with pytest.raises(AbortedError, match="no outcome yet"):
             await due.get()
     await due.check(approval, is_paid=True)
+
+
+def listed_ids(shop, customer):
+    return [one.pay_request_id for one in PayRequests(shop.leader.view).open_of(customer.account)]
+
+
+async def ask_while_the_list_changes(shop):
+    other = OPEN.command(shop.customer.account, pb.OpenPayRequests(pay_request_ids=[raw(1)])).put_document
+    shop.node.before_next_entry(lambda: shop.node.command(put_document=other))
+    with pytest.raises(AbortedError, match="retry with the same ID"):
+        await (due := Due(shop, None)).ask()
+    return due
+
+
+async def test_request_is_not_stored_if_its_list_is_refused(shop):
+    due = await ask_while_the_list_changes(shop)
+    assert (await due.get()).status_name == "request_not_found"
+    assert (await due.ask()).status_name == "ok"
+    assert PayRequests(shop.leader.view).numbered(shop.customer.account, (await due.get()).request.number) == due.id
+
+
+async def test_retry_lists_a_request_that_was_stored_alone_during_an_upgrade(shop):
+    shop.node.put_rules(ruleset.SAFEGUARDS)
+    due = await ask_while_the_list_changes(shop)
+    shop.node.put_rules()
+    assert (await due.ask()).status_name == "ok"
+    assert listed_ids(shop, shop.customer) == [due.id]
+
+
+async def test_one_id_for_two_customers_shows_neither_the_request_of_the_other(shop):
+    earlier = Due(shop, None)
+    earlier.id = raw(799)
+    await earlier.ask()
+    shop.node.immediate = False
+    first, second = [await started(Due(shop, None, payer).ask()) for payer in (shop.customer, shop.friend)]
+    commit(shop.node)
+    await asyncio.gather(first, second, return_exceptions=True)
+    assert (listed_ids(shop, shop.customer), listed_ids(shop, shop.friend)) == ([raw(799), raw(800)], [])
+    assert (await Due(shop, None, shop.friend).ask()).status_name == "payment_id_used_for_another_payment"
