@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.operator import CURRENCY_RULE
 from node.payments.kinds import BUSINESS_KEYS
+from node.service import sources
 from node.service.api_keys import keys
 from node.service.api_keys.keys import (
     API_KEY,
@@ -203,4 +204,6 @@ def claims_on_approval(store: LedgerStore, proposed: raft_pb2.Proposed) -> Itera
     for command in proposed.commands:
         put, key = command.put_document, API_KEY.written_by(command)
         if key is not None and put.replaces_version == API_KEY.version(store, put.key):
-            yield from claims_for(store, put.key, key, put.author)
+            for claim in claims_for(store, put.key, key, put.author):
+                claim.request_id = sources.random_bytes(16)  # A refused group uses it up, but leaves the claim free.
+                yield claim

@@ -108,8 +108,8 @@ class ProposalPolicy(Policy):
     roles: frozenset[str] = frozenset()  # any of care, finance and operations
     # Takes the current time, and may refuse an approval by raising InvalidRequestError.
     check_approval: Callable[[LedgerStore, raft_pb2.Proposed, int], None] = lambda store, proposed, now_ns: None
-    # Returns the effects of an approval if they depend on its moment. They keep the proposal's request IDs, and form
-    # one atomic group. It may raise InvalidRequestError.
+    # Returns the effects of an approval if they depend on its moment. They keep the proposal's request IDs. It may
+    # raise InvalidRequestError.
     complete: Callable[[LedgerStore, raft_pb2.Proposed], raft_pb2.Proposed] | None = None
     maker_may_reject = True
 
@@ -135,11 +135,6 @@ class ProposalPolicy(Policy):
             digest=hashlib.sha256(header.body + shown).hexdigest(),
             checker=decision.author if decision is not None else "", decision=decision,
         )  # fmt: skip
-
-
-def as_one_group(store: LedgerStore, proposed: raft_pb2.Proposed) -> raft_pb2.Proposed:
-    """The `complete` of a policy whose effects are fixed, but must be atomic."""
-    return proposed
 
 
 BUILT_IN = CONFIGURATION, FLOAT, TRANSFERS = [  # configuration includes changes to accounts and API keys
@@ -254,8 +249,8 @@ class Proposals:
             policy.check_approval(self._store, stored.proposed, self._time_ns())
             claims = [*claims_on_approval(self._store, stored.proposed), *closing_records(self._store, commands)]
             verdict, effects = _APPROVE, [*claims, *(_by_both(one, decision.person) for one in commands)]
-            # A group cannot change accounts, and the decision stands alone.
-            if policy.complete is not None and effects and all(one.HasField("put_document") for one in effects):
+            # A group cannot change accounts. The decision stands alone, because a refused group cannot be repeated.
+            if effects and all(one.HasField("put_document") for one in effects):
                 groups = [(1, 0), (len(effects), len(transfers) // TRANSFER.itemsize)]
         else:
             verdict, effects, transfers = _REFUSE, [*map(_used_up, commands)], ids_used_up(transfers)

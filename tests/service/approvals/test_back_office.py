@@ -14,6 +14,9 @@ from kibubu.raft.v1.raft_pb2 import ChangeFlags, Command, Proposed, SetName
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.ruleset import RELATIONS
 from node.service.accounts.customer_records import CUSTOMER, SUSPENSION, Customer, Identity, Suspension
+from node.service.api_keys.changes import claims_on_approval
+from node.service.api_keys.keys import SECRET_OWNER, SecretOwner
+from node.service.approvals.proposals import Proposals
 from node.service.approvals.summaries import Fact, texts_of
 from node.service.fraud.rules import rules_of
 from tests.service.api_keys.test_console import make
@@ -130,6 +133,17 @@ async def test_a_rejected_key_leaves_its_account_and_secret_free(bank: Bank) -> 
     assert (await owner(), len(bank.keys.check(Credential(secret="the-secret-of-new-key-1")).accounts)) == ("soko", 1)
     with pytest.raises(AbortedError, match="belongs to soko"):
         await bank.second(rival)
+
+
+async def test_approved_key_claims_nothing_if_its_secret_is_taken_at_the_same_time(bank: Bank) -> None:
+    node, proposal_id = bank.town.node, (await make(bank, None, "new-key-1", OPERATIONS)).proposal_id
+    secret, _ = claims_on_approval(bank.store, Proposals(bank.store, None).find(proposal_id).proposed)
+    secret.put_document.body = SECRET_OWNER.encode(SecretOwner("rival-key"))
+    node.before_next_entry(lambda: node.command(put_document=secret.put_document))
+    assert (await bank.second(proposal_id)).outcome == "group_failed"
+    assert (bank.keys.find("new-key-1"), bank.keys.business_of(bank.shop.account)) == (None, "")
+    assert (await bank.second((await make(bank, None, "new-key-2", OPERATIONS)).proposal_id)).outcome == "ok"
+    assert bank.keys.business_of(bank.shop.account) == "duka"
 
 
 async def test_during_an_upgrade_a_proposed_key_makes_its_claims_at_once(bank: Bank) -> None:

@@ -29,7 +29,7 @@ from node.products.rails.rules import amendments
 from node.products.rails.rules.review import checked_reason, is_outdated, to_propose
 from node.products.rails.terms import BUSINESS_KINDS
 from node.products.treasury.public import DEBIT, FloatLine, enter, near
-from node.service.approvals.proposals import ProposalPolicy, as_one_group
+from node.service.approvals.proposals import ProposalPolicy
 from node.service.approvals.summaries import Summary, account_text, money_text
 from node.service.payments.screening import BlockedParties
 from node.service.payments.view import LedgerView
@@ -148,7 +148,7 @@ def _summarise_allocation(store: LedgerStore, proposed: raft_pb2.Proposed) -> Su
     return Summary(what, now, f"{what}.\nEvidence: {EVIDENCE.decode(put.body)}")
 
 
-ALLOCATION = ProposalPolicy("allocation", _summarise_allocation, APPROVERS, _check_allocation, as_one_group)
+ALLOCATION = ProposalPolicy("allocation", _summarise_allocation, APPROVERS, _check_allocation)
 
 
 def _is_debit(facts: Facts, review: Review) -> bool:
@@ -273,4 +273,4 @@ def _summarise_resolution(store: LedgerStore, proposed: raft_pb2.Proposed) -> Su
     return Summary(what, now, f"{what}.\nEvidence: {after.detail}")
 
 
-RESOLUTION = ProposalPolicy("incoming-payment", _summarise_resolution, APPROVERS, _check_resolution, as_one_group)
+RESOLUTION = ProposalPolicy("incoming-payment", _summarise_resolution, APPROVERS, _check_resolution)

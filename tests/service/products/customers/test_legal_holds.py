@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from node.products.customers.rules.personal_data import HOLDS_MAX
+from node.products.customers.rules.personal_data import HOLDS_MAX, LEGAL_HOLD, LegalHolds
 from tests.service.outputs.audit.bank import AMINA, BARAKA
 from tests.service.products.customers.counter import ID_NUMBER, OWN_PIN
 from tests.service.products.customers.test_personal_data import BY_PHONE, NAME, Registry
@@ -76,6 +76,16 @@ async def test_of_a_simultaneous_hold_and_erasure_the_second_is_refused(bank, ho
     with pytest.raises(AbortedError, match="at present" if hold_is_first else "nothing to hold"):
         await loser
     assert bank.store.profile(account).name == NAME * hold_is_first
+
+
+async def test_release_applies_to_all_of_a_persons_records_or_to_none(bank):
+    account = await bank.join()
+    await hold(bank)
+    proposal_id = await release(bank)
+    both = LEGAL_HOLD.command(str(account), LegalHolds(references=("A", "B"))).put_document
+    bank.node.before_next_entry(lambda: bank.node.command(put_document=both))
+    assert (await bank.second(proposal_id, BARAKA)).outcome == "document_version_differs"
+    assert sorted(one.value.references for one in LEGAL_HOLD.page(bank.store)) == [("A",), ("A", "B")]
 
 
 async def test_bad_references_and_ways_around_the_second_operator_are_refused(bank):
