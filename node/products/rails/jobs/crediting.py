@@ -125,13 +125,16 @@ class IncomingPayments:
                 if (subject := await self._deposits.subject_of(named, amendment)) is None:
                     return pb.Received()
                 named = replace(named, reference=subject.reference, identifiers=subject.identifiers)
-            for _ in range(STEPS_MAX):
+            for attempts_left in reversed(range(STEPS_MAX)):
                 transaction = Transaction(self._store, named.time_ns, _AUTHOR)
                 facts = amendments.record(self._view, transaction, named, amendment)
                 if transaction.size_bytes and self._store.rules < ATOMIC_GROUPS:
                     if facts is not None and facts.is_awaited and not amendment.amount_minor:
                         return pb.Received()  # Most such rejections are about our own payments.
                     raise NotAppliedError("a node still runs an older release; upgrade all nodes first")
+                # The last attempt moves no money, so that staff see the claim even if the ledger refuses its recovery.
+                if transaction.size_bytes and facts is not None and attempts_left:
+                    self._add_follow_up(transaction, facts, standing_of(self._view, facts))
                 if await transaction.commit(self._admission):
                     return await self._finish(facts) if facts is not None else pb.Received()
         except InvalidRequestError as error:
@@ -275,30 +278,32 @@ class IncomingPayments:
         return standing.received
 
     async def _follow_up(self, facts: Facts, standing: IncomingState) -> None:
-        """Recover what the partner has newly taken back of a finished payment, and end its wait for a commit."""
-        if standing.received.result in _UNFINISHED:
-            return
+        """Apply what an amendment could not, for example because it came before the credit."""
         for _ in range(STEPS_MAX):  # The payee may spend the money first.
             transaction = Transaction(self._store, self._view.time_ns(), INCOMING_JOB)
-            if (review := transaction.read(REVIEW, facts.incoming_id)) is None:
-                return
-            standing.received.is_rejected = amendments.REJECTION in review.claims
-            if review.is_overdue and INCOMING.read(self._store, facts.incoming_id) == facts:  # Staff may release it.
-                review = replace(review, is_overdue=False)
-            if standing.account and (claimed_minor := review.claimed_minor(facts)) > review.tried_minor:
-                review = replace(review, tried_minor=claimed_minor, is_open=True)
-                if facts.is_from_statement and amendments.REJECTION not in review.claims:
-                    review = replace(review, detail="credited from a statement, which may already have deducted this")
-                else:
-                    recovered, transfers = incoming.recovering(self._view, facts, review)
-                    legs = np.frombuffer(transfers, TRANSFER)
-                    if transfers and not any(legal_refusals(self._store, legs, self._admission.unapplied_commands)):
-                        review, transaction.transfers = recovered, transfers
-                        transaction.overwrite(incoming.RECOVERY, facts.incoming_id, review.chains[-1])
-            transaction.put_if_changed(REVIEW, facts.incoming_id, review)
+            self._add_follow_up(transaction, facts, standing)
             if await transaction.commit(self._admission):
                 return
         raise NotAppliedError("the ledger has refused to take the money back")
+
+    def _add_follow_up(self, transaction: Transaction, facts: Facts, standing: IncomingState) -> None:
+        """Recover what the partner has newly taken back of a finished payment, and end its wait for a commit."""
+        if standing.received.result in _UNFINISHED or (review := transaction.read(REVIEW, facts.incoming_id)) is None:
+            return
+        standing.received.is_rejected = amendments.REJECTION in review.claims
+        if review.is_overdue and transaction.read(INCOMING, facts.incoming_id) == facts:  # Staff may release it.
+            review = replace(review, is_overdue=False)
+        if standing.account and (claimed_minor := review.claimed_minor(facts)) > review.tried_minor:
+            review = replace(review, tried_minor=claimed_minor, is_open=True)
+            if facts.is_from_statement and amendments.REJECTION not in review.claims:
+                review = replace(review, detail="credited from a statement, which may already have deducted this")
+            else:
+                recovered, transfers = incoming.recovering(self._view, facts, review)
+                legs = np.frombuffer(transfers, TRANSFER)
+                if transfers and not any(legal_refusals(self._store, legs, self._admission.unapplied_commands)):
+                    review, transaction.transfers = recovered, transfers
+                    transaction.overwrite(incoming.RECOVERY, facts.incoming_id, review.chains[-1])
+        transaction.put_if_changed(REVIEW, facts.incoming_id, review)
 
     async def _credit(self, facts: Facts, standing: IncomingState) -> None:
         view, payer = self._view, terms.partner_account(self._store, facts.currency, facts.partner)

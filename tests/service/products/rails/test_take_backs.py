@@ -107,6 +107,41 @@ async def test_take_backs_are_booked_once_in_any_order(hub):
     assert await hub.reviews() == [("taken_back", 0)] * 7
 
 
+async def test_leader_change_leaves_no_take_back_whose_money_is_still_spendable(hub):
+    await hub.receive()
+    hub.node.immediate = False
+    amending = asyncio.create_task(hub.amend())
+    await hub.node.until_waiting()
+    hub.node.lose_next(but_apply=True)
+    assert await amending == pb.INCOMING_RESULT_TRY_AGAIN
+    hub.node.immediate = True
+    assert (hub.available("otieno"), await hub.reviews()) == (FUNDS_MINOR, [("taken_back", 0)])
+    assert (await hub.amend(), hub.sent_minor()) == (CREDITED, 0)
+
+
+async def test_take_back_recovers_the_rest_if_the_payee_spends_at_the_same_time(hub):
+    await hub.receive()
+    spent_minor = hub.available("otieno") - 200
+    hub.node.before_next_entry(lambda: hub.node.fund(hub.accounts["fees"], spent_minor, hub.accounts["otieno"]))
+    assert await hub.amend() == CREDITED
+    assert (hub.available("otieno"), await hub.reviews()) == (0, [("taken_back", AMOUNT_MINOR - 200)])
+
+
+async def test_take_back_reaches_staff_even_if_the_ledger_refuses_every_recovery(hub):
+    await hub.receive()
+    hub.node.fund(hub.accounts["hub"], AMOUNT_MINOR, hub.accounts["issuance"])
+    hub.node.set_flags(hub.accounts["hub"], AccountFlag.CLOSED)
+    assert await hub.amend() == pb.INCOMING_RESULT_TRY_AGAIN
+    assert await hub.reviews() == [("taken_back", AMOUNT_MINOR)]
+
+
+async def test_rejection_ends_the_review_of_an_overdue_credit_in_the_same_entry(hub):
+    await hub.receive(**PROVISIONAL)
+    await hub.poll(COMMIT_WAIT_NS)
+    before = hub.node.proposed
+    assert (await hub.amend(), await hub.reviews(), hub.node.proposed - before) == (REFUSED, [], 1)
+
+
 async def test_payment_that_was_taken_back_first_never_reaches_the_payee(hub):
     await hub.amend()
     await hub.amend(reference="2", **PART | {"amount_minor": AMOUNT_MINOR})
