@@ -37,9 +37,10 @@ class Batcher(Generic[Ask, Answer]):
         self._tasks: set[asyncio.Task[None]] = set()
         self._with_reason: set[asyncio.Task[None]] = set()
         self._flush_is_due = False
-        # The minimum time between two flushes. A full batch skips the wait, but does not end a wait that has begun.
-        self.interval_s = 0.0
+        # The minimum time between two flushes, unless `gathered_max` requests are waiting.
+        self.interval_s, self.gathered_max = 0.0, weight_max
         self._flushed_at_s = -math.inf
+        self._timer: asyncio.TimerHandle | None = None
 
     def submit(self, ask: Ask, *, weight: int = 1, ends_batch: bool = False) -> asyncio.Future[Answer]:
         """Queue a request and return a future for its response.
@@ -56,6 +57,9 @@ class Batcher(Generic[Ask, Answer]):
             task.add_done_callback(self._with_reason.discard)
             return future
         self._waiting.append((ask, weight, ends_batch, future))
+        if self._timer is not None and len(self._waiting) >= self.gathered_max:
+            self._timer.cancel()
+            self._timer, self._flush_is_due = None, False
         if not self._flush_is_due and len(self._tasks) < self._in_flight_max:
             self._wake(loop)
         return future
@@ -64,16 +68,16 @@ class Batcher(Generic[Ask, Answer]):
         if not self._flush_is_due and self._waiting and len(self._tasks) < self._in_flight_max:
             self._flush_is_due = True
             if (wait_s := self._wait_s()) > 0:
-                loop.call_later(wait_s, self._flush)
+                self._timer = loop.call_later(wait_s, self._flush)
             else:
                 loop.call_soon(self._flush)
 
     def _wait_s(self) -> float:
-        is_full = len(self._waiting) >= self._weight_max
+        is_full = len(self._waiting) >= self.gathered_max
         return 0 if is_full else self._flushed_at_s + self.interval_s - time.monotonic()
 
     def _flush(self) -> None:
-        self._flush_is_due, self._flushed_at_s = False, time.monotonic()
+        self._flush_is_due, self._timer, self._flushed_at_s = False, None, time.monotonic()
         loop = asyncio.get_running_loop()
         while self._waiting and len(self._tasks) < self._in_flight_max:
             batch = self._take()
@@ -139,6 +143,9 @@ class DueBatcher(Generic[Ask, Answer]):
 
     def pace(self, interval_s: float) -> None:
         self._batcher.interval_s = interval_s
+
+    def gather_at_most(self, count: int) -> None:
+        self._batcher.gathered_max = count
 
     def submit(self, ask: Ask, end_s: float, weight: int = 1) -> asyncio.Future[Answer]:
         """Queue a request whose deadline is `end_s` on the `time.monotonic()` clock, and return its future."""

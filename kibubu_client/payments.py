@@ -24,6 +24,7 @@ PAYMENTS_IN_CALL_MAX = 512
 HABITS_IN_CALL_MAX = 64
 PAYMENT_CALLS_IN_FLIGHT_MAX = 4
 INTERVAL_ROUND_TRIPS = 3  # the interval between calls for payments, within the bounds of `pace_payments`
+PAYMENTS_GATHERED_MAX = 96  # about as many cost the nodes as much as the call itself
 READ_CALLS_IN_FLIGHT_MAX = 2  # for each kind of read
 _INVALID_ARGUMENT, _DEADLINE_EXCEEDED, _RESOURCE_EXHAUSTED, _UNAVAILABLE = 3, 4, 8, 14
 _SURELY_NOT = frozenset({_RESOURCE_EXHAUSTED, _UNAVAILABLE})
@@ -45,6 +46,7 @@ class PaymentCalls(Calls):
     def __init__(self, addresses: Sequence[str], tls: TlsFiles, *, deadline_s: float = 10.0) -> None:
         super().__init__(addresses, tls, deadline_s=deadline_s)
         self._payments = self._batcher(self._send_payments, PAYMENTS_IN_CALL_MAX, PAYMENT_CALLS_IN_FLIGHT_MAX)
+        self._payments.gather_at_most(PAYMENTS_GATHERED_MAX)
         self._intervals_s = 0.0, 0.0
         self._quotes = self._batcher(self._send_quotes, PAYMENTS_IN_CALL_MAX, READ_CALLS_IN_FLIGHT_MAX)
         self._languages = self._batcher(self._send_languages, PAYMENTS_IN_CALL_MAX, READ_CALLS_IN_FLIGHT_MAX)
@@ -56,7 +58,7 @@ class PaymentCalls(Calls):
         """Send payments at most once in this interval, which grows up to `interval_s_max` while responses are slow.
 
         Each call costs the cluster a consensus round, so a busy client trades latency for fewer rounds. A payment that
-        follows a pause is still sent at once.
+        follows a pause is still sent at once, and so are PAYMENTS_GATHERED_MAX payments that are waiting.
         """
         self._intervals_s = interval_s, interval_s_max
         self._payments.pace(interval_s)

@@ -148,6 +148,20 @@ async def test_a_paced_batcher_sends_the_first_at_once_and_gathers_what_follows(
     assert (await asyncio.gather(*later), batches) == ([2, 3], [[1], [2, 3]])
 
 
+async def test_enough_requests_end_the_wait_of_a_paced_batcher():
+    send = AsyncMock(side_effect=lambda asks: asks)
+    batcher = Batcher(send, weight_max=10, in_flight_max=4)
+    batcher.interval_s, batcher.gathered_max = 3_600, 3
+    await batcher.submit(0)
+    for calls, first in enumerate((1, 5), 1):
+        waiting = [batcher.submit(first), batcher.submit(first + 1)]
+        for _ in range(5):
+            await asyncio.sleep(0)
+        assert send.call_count == calls
+        await asyncio.wait_for(asyncio.gather(*waiting, batcher.submit(first + 2), batcher.submit(first + 3)), 10)
+    assert [call.args[0] for call in send.call_args_list] == [[0], [1, 2, 3, 4], [5, 6, 7, 8]]
+
+
 async def test_a_paced_batcher_sends_the_next_batch_before_the_callers_of_the_last_resume():
     events = []
 
