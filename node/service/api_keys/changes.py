@@ -190,11 +190,12 @@ def claims_for(store: LedgerStore, key_id: str, key: StoredKey, author: str) -> 
         yield SECRET_OWNER.put(key.secret_hash, SecretOwner(key_id), author=author, replaces_version=0)
     elif owner.key_id != key_id:
         raise InvalidRequestError("secret: must not have been used for any other key")
-    for account in key.accounts:
-        owned = BUSINESS_ACCOUNT.read(store, account.account_number)
+    # A key may name one account by several numbers, and the claim keeps the first.
+    for number, account in {one.account_number: one for one in reversed(key.accounts)}.items():
+        owned = BUSINESS_ACCOUNT.read(store, number)
         if owned is None:
             owned = BusinessAccount(account, key.business, has_validation=False)
-            yield BUSINESS_ACCOUNT.put(account.account_number, owned, author=author, replaces_version=0)
+            yield BUSINESS_ACCOUNT.put(number, owned, author=author, replaces_version=0)
         elif owned.business != key.business:
             raise InvalidRequestError(f"account: {account.kind} {account.number} belongs to {owned.business}")
 
