@@ -103,11 +103,10 @@ class ReviewServicer(Servicer, review_pb2_grpc.ReviewServiceServicer):
         # Use the canonical ID. Opinions count for a whole linked chain, whichever member was named. For a
         # challenged payment, the held payment is the one that the answer created.
         payment_id = stored.ids[0] if isinstance(stored, HeldChain) else id_of(stored)
-        waits = self._queue.state(stored) == _WAITING
-        if waits and request.verdict == pb.VERDICT_RELEASE:
+        if self._queue.state(stored) == _WAITING and request.verdict == pb.VERDICT_RELEASE:
             check_not_frozen(self._view.store, self._queue.parties(stored))
         opinion = Opinion(analyst, _VERDICTS[request.verdict], _comment(request.comment))
-        decided = await self._verdicts.decide(stored, payment_id, opinion, waits=waits)
+        decided = await self._verdicts.decide(stored, payment_id, opinion)
         if decided.reply is None:
             return pb.DecideHeldPaymentResponse(
                 status_name=status_name(Status.OK), state=_WAITING, analysts_missing=decided.missing

@@ -152,8 +152,7 @@ class ComplianceServicer(compliance_pb2_grpc.ComplianceServiceServicer):
             account = request.account_number
             if kind_of(self._store, account) not in _HOLDERS:
                 raise InvalidRequestError("account_number: must be the account of a customer, an agent or a business")
-            while any(changes_freeze(one, account) for one in self._admission.unapplied_commands()):
-                await self._admission.submit()  # An empty entry, which is applied after them.
+            await self._admission.wait_for_commands(lambda one: changes_freeze(one, account))
             if commands := self._freeze_commands(account, is_frozen=request.is_frozen):
                 await self._admission.submit(commands=[*commands, *takeovers(self._store, commands)])
             return pb.SetLegalFreezeResponse(holder=self._holders([account])[0])

@@ -249,7 +249,7 @@ class Proposals:
             policy.check_approval(self._store, stored.proposed, self._time_ns())
             claims = [*claims_on_approval(self._store, stored.proposed), *closing_records(self._store, commands)]
             verdict, effects = _APPROVE, [*claims, *(_by_both(one, decision.person) for one in commands)]
-            # A group cannot change accounts. The decision stands alone, because a refused group cannot be repeated.
+            # A group cannot change accounts. A refusal uses up the proposal's IDs, so the decision is stored anyway.
             if effects and all(one.HasField("put_document") for one in effects):
                 groups = [(1, 0), (len(effects), len(transfers) // TRANSFER.itemsize)]
         else:

@@ -55,31 +55,32 @@ def reserved_payment(store: LedgerStore, payment_id: int, status: int) -> Stored
 
 
 async def end_reservation(
-    store: LedgerStore, admission: Admission, transfers: bytes, transaction: Transaction | None = None
-) -> Records:
+    store: LedgerStore, admission: Admission, transfers: bytes, transaction: Transaction | None = None,
+    term: int | None = None,
+) -> Records:  # fmt: skip
     """Submit the posts or voids of a decision with the transaction's writes, and return the reply to the first.
 
     Their IDs are derived from the reservation, so a retry is recognised. A manual transfer or a refused group can use
     such an ID up. If that has happened and the money is still reserved, they are sent with random IDs.
     """
     ends = np.frombuffer(bytearray(transfers), TRANSFER)
-    replies = await _submit(store, admission, ends, transaction)
+
+    async def submit() -> Records:
+        posted = _still_reserved(store, ends[ends["flags"] & TransferFlag.POST > 0])
+        accounts = {int(one[side]) for one in posted for side in ("debit_account", "credit_account")}
+        check_not_frozen(store, sorted(accounts), admission.unapplied_commands())
+        commands = transaction.commands() if transaction is not None else []
+        groups = [(len(commands), len(ends))] if commands else []
+        return (await admission.submit(commands=commands, transfers=ends.tobytes(), groups=groups, term=term)).replies
+
+    replies = await submit()
     was_group_refused = (replies["status"] == Status.LINKED_CHAIN_FAILED).all()
     if (was_group_refused or np.isin(replies["status"], _ID_IS_USED).any()) and _still_reserved(store, ends[:1]):
         ids = np.frombuffer(sources.random_bytes(16 * len(ends)), "<u8")
         ends["id_lo"], ends["id_hi"] = ids[::2], ids[1::2]
-        replies = await _submit(store, admission, ends, transaction)
+        replies = await submit()
     first: Records = replies[0]
     return first
-
-
-async def _submit(store: LedgerStore, admission: Admission, ends: Records, transaction: Transaction | None) -> Records:
-    posted = _still_reserved(store, ends[ends["flags"] & TransferFlag.POST > 0])
-    accounts = {int(one[side]) for one in posted for side in ("debit_account", "credit_account")}
-    check_not_frozen(store, sorted(accounts), admission.unapplied_commands())
-    commands = transaction.commands() if transaction is not None else []
-    groups = [(len(commands), len(ends))] if commands else []
-    return (await admission.submit(commands=commands, transfers=ends.tobytes(), groups=groups)).replies
 
 
 def _still_reserved(store: LedgerStore, ends: Records) -> list[Records]:

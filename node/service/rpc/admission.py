@@ -174,6 +174,12 @@ class Admission:
         """Return the commands that are queued or proposed, and whose outcome is not known yet."""
         return [command for item in chain(*self._proposed.values(), self._waiting) for command in item.commands]
 
+    async def wait_for_commands(self, matches: Callable[[raft_pb2.Command], bool]) -> None:
+        """Return once no unapplied command matches. Raises a ServiceError."""
+        while any(map(matches, self.unapplied_commands())):
+            # An empty submission is applied after them. In its own task, it gets no audit record.
+            await asyncio.create_task(self.submit())
+
     async def submit(
         self,
         *,
@@ -406,7 +412,10 @@ def _give_up(future: asyncio.Future[Applied]) -> None:
 
 
 def _groups(items: list[_Item]) -> bytes:
-    """Return the part of the commands section that lists all submissions' groups. A lone write needs no group."""
+    """Return the part of the commands section that lists all submissions' groups.
+
+    A lone write gets no group. Approved tiers depend on that, because the ledger refuses them inside one.
+    """
     section, commands_before, transfers_before = raft_pb2.Commands(), 0, 0
     for item in items:
         command, transfer = commands_before, transfers_before

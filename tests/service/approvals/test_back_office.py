@@ -10,9 +10,12 @@ from typing import Any
 import pytest
 from kibubu.business.v1.common_pb2 import Credential
 from kibubu.raft.v1.raft_pb2 import ChangeFlags, Command, Proposed, SetName
+from kibubu.review.v1.review_pb2 import VERDICT_RELEASE
 
+from node.ledger import tiers
 from node.ledger.columns import AccountFlag, AccountKind
 from node.ledger.ruleset import RELATIONS
+from node.ledger.statuses import FraudDecision
 from node.service.accounts.customer_records import CUSTOMER, SUSPENSION, Customer, Identity, Suspension
 from node.service.api_keys.changes import claims_on_approval
 from node.service.api_keys.keys import SECRET_OWNER, SecretOwner
@@ -144,6 +147,41 @@ async def test_approved_key_claims_nothing_if_its_secret_is_taken_at_the_same_ti
     assert (bank.keys.find("new-key-1"), bank.keys.business_of(bank.shop.account)) == (None, "")
     assert (await bank.second((await make(bank, None, "new-key-2", OPERATIONS)).proposal_id)).outcome == "ok"
     assert bank.keys.business_of(bank.shop.account) == "duka"
+
+
+async def test_approved_key_may_name_one_account_by_two_numbers(bank: Bank) -> None:
+    handle = {"key": "till", "value": "654321"}
+    added = {"request_id": bank.new_id(), "account_number": bank.shop.account, "add_handle": handle}
+    assert (await bank.call("UpdateAccounts", "operator/amina", updates=[added])).results[0].status_name == "ok"
+    tills = [{"kind": "till", "number": one, "currency": "KES"} for one in (bank.shop.number, "654321")]
+    proposal_id = (await make(bank, None, "new-key-1", OPERATIONS, accounts=tills)).proposal_id
+    assert (await bank.second(proposal_id)).outcome == "ok"
+    assert bank.keys.business_of(bank.shop.account) == "duka"
+
+
+async def test_approved_tiers_apply_although_no_group_may_hold_them(bank: Bank) -> None:
+    body = (Path(__file__).parents[3] / "cluster/samples/tiers.toml").read_bytes()
+    put = Command(put_document={"kind": tiers.KIND, "key": tiers.KEY, "body": body, "author": "amina"})
+    proposal_id, command = Proposals(bank.store, None, bank.leader.view.time_ns).proposing("amina", [put])
+    await bank.leader.admission.submit(commands=[command])
+    assert (await bank.second(proposal_id)).outcome == "ok"
+    assert bank.store.document(tiers.KIND, tiers.KEY).body == body
+
+
+async def test_verdict_that_waits_for_another_leaves_no_empty_audit_record(bank: Bank) -> None:
+    bank.town.check.decision = FraudDecision.HOLD
+    held, calls = await bank.id_of((await bank.pay()).receipt), []
+    bank.node.immediate = False
+    for analyst in ("analyst/imani", "analyst/juma"):
+        deciding = bank.call("DecideHeldPayment", analyst, payment_id=held, verdict=VERDICT_RELEASE)
+        calls.append(asyncio.create_task(deciding))
+        await bank.node.until_waiting(len(calls))
+    bank.node.immediate = True
+    while bank.node.waiting:
+        bank.node.apply_next()
+    await asyncio.gather(*calls)
+    counts = [one.change_count for one in await bank.listed() if one.method == "DecideHeldPayment"]
+    assert min(counts) > 0
 
 
 async def test_during_an_upgrade_a_proposed_key_makes_its_claims_at_once(bank: Bank) -> None:

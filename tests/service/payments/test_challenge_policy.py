@@ -112,7 +112,7 @@ async def test_an_analysts_release_ends_the_doubt(she: Wanjiku) -> None:
     held = she.node.store.lookup_payment(she.last)
     assert held is not None
     verdicts = Verdicts(she.node.store, she.admission, Thresholds)
-    await verdicts.decide(held, id_of(held), Opinion("wanja", "release", ""), waits=True)
+    await verdicts.decide(held, id_of(held), Opinion("wanja", "release", ""))
     she.alarm(False)
     assert await she.tries() == OK
 

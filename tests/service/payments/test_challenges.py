@@ -260,7 +260,7 @@ async def test_an_analyst_finds_it_under_the_payments_id_and_decides(
     held = view.held(1)
     assert isinstance(held, StoredPayment)
     pipeline = Verdicts(node.store, leader.admission, Thresholds)
-    decided = await pipeline.decide(held, id_of(held), Opinion("wanja", "release", ""), waits=True)
+    decided = await pipeline.decide(held, id_of(held), Opinion("wanja", "release", ""))
     assert decided.reply is not None
     assert not int(decided.reply["status"])
     assert money(node, people) == AFTER
@@ -281,7 +281,7 @@ async def test_an_analysts_verdict_stands_above_the_answer(node: OneNode, people
     held = view.held(1)
     assert isinstance(held, StoredPayment)
     pipeline = Verdicts(node.store, leader.admission, Thresholds)
-    await pipeline.decide(held, id_of(held), Opinion("wanja", "release", ""), waits=True)
+    await pipeline.decide(held, id_of(held), Opinion("wanja", "release", ""))
     assert Labels(node.store, view).page("", 10, 0)[0] == []
     (label,), _ = Labels(node.store, view).page("review:" + "0" * 32, 10, 0)
     assert (label.payment_id, label.is_fraud) == ((1).to_bytes(16, "big"), False)

@@ -53,20 +53,18 @@ class Verdicts:
         self._admission = admission
         self._thresholds = thresholds
 
-    async def decide(
-        self, stored: StoredPayment | HeldChain, payment_id: int, opinion: Opinion, *, waits: bool
-    ) -> Decided:
+    async def decide(self, stored: StoredPayment | HeldChain, payment_id: int, opinion: Opinion) -> Decided:
         """Store the opinion, and apply the verdict if enough analysts agree. Raises a ServiceError.
 
-        If the payment no longer `waits`, no opinion is stored and the ledger replies with the first verdict.
+        If the payment no longer waits, no opinion is stored and the ledger replies with the first verdict.
         """
-        # A concurrent opinion would make the ledger refuse this group, which would use up the verdict's IDs.
-        name, unapplied = (OPINIONS.name, OPINIONS.key(payment_id)), self._admission.unapplied_commands
-        while any((one.put_document.kind, one.put_document.key) == name for one in unapplied()):
-            await self._admission.submit()  # An empty entry, which is applied after them.
-        releases = opinion.verdict == RELEASE
+        # No opinion may come between the count and the verdict: neither one that is on its way, nor a later leader's.
+        # A refused group would use up the verdict's IDs, and before ATOMIC_GROUPS the verdict would apply anyway.
+        name = OPINIONS.name, OPINIONS.key(payment_id)
+        await self._admission.wait_for_commands(lambda one: (one.put_document.kind, one.put_document.key) == name)
+        term, releases = self._admission.ready_term, opinion.verdict == RELEASE
         transaction = Transaction(self._store, self._store.last_timestamp_ns, opinion.analyst)
-        if waits and state_of(self._store, stored) is State.PENDING:
+        if state_of(self._store, stored) is State.PENDING:
             if not isinstance(stored, HeldChain):
                 self._check_payment(stored, releases=releases)
             if opinion not in (opinions := transaction.read(OPINIONS, payment_id) or []):
@@ -79,7 +77,7 @@ class Verdicts:
         transfers = verdict_of(stored, payment_id, opinion.analyst.encode(), release=releases)
         if releases and not isinstance(stored, HeldChain):
             transfers = with_reservation(self._store, transfers, stored.transfers)
-        return Decided(0, await end_reservation(self._store, self._admission, transfers, transaction))
+        return Decided(0, await end_reservation(self._store, self._admission, transfers, transaction, term))
 
     def _check_payment(self, stored: StoredPayment, *, releases: bool) -> None:
         """Raise InvalidRequestError if the payment cannot get this verdict.

@@ -41,9 +41,9 @@ async def lift_and_decide(api, verdict="release"):
     number, verdicts = int(request.request_id, 16), Verdicts(store, parts.admission, thresholds_in_force(store))
     await block(parts, name_marks(NAME))
     with pytest.raises(InvalidRequestError, match="cannot be decided"):
-        await verdicts.decide(store.lookup_payment(number), number, Opinion("amina", "refuse", ""), waits=True)
+        await verdicts.decide(store.lookup_payment(number), number, Opinion("amina", "refuse", ""))
     await block(parts)
-    await verdicts.decide(store.lookup_payment(number), number, Opinion("amina", verdict, ""), waits=True)
+    await verdicts.decide(store.lookup_payment(number), number, Opinion("amina", verdict, ""))
 
 
 async def test_a_sender_is_screened_under_each_name_and_pays_nobody_once_blocked(api, gsma, partner):  # noqa: F811

@@ -262,6 +262,27 @@ async def test_of_two_simultaneous_verdicts_only_the_first_is_recorded(office: O
     assert (label.is_fraud, label.author) == (False, "amina")
 
 
+@pytest.mark.parametrize("rules", [ruleset.NEWEST, ruleset.SAFEGUARDS])
+async def test_queued_verdict_is_dropped_if_another_node_has_led_since(office: Office, rules: int, monkeypatch) -> None:
+    node, gather = office.node, office.admission._gather
+    node.put_rules(rules)
+    await office.set_thresholds("two_person_above_minor = 0")
+    payment_id = await office.hold(7)
+    await office.decide(payment_id, RELEASE, "amina")
+
+    def after_another_leader():
+        monkeypatch.undo()
+        node.command(put_document=OPINIONS.command(7, [Opinion("amina", "refuse", "")]).put_document)
+        node.term += 2
+        return gather()
+
+    monkeypatch.setattr(office.admission, "_gather", after_another_leader)
+    with pytest.raises(grpc.RpcError, match="not the leader"):
+        await office.decide(payment_id, RELEASE, "baraka")
+    assert (await office.decide(payment_id, RELEASE, "baraka")).analysts_missing == 1
+    assert office.balance("otieno") == (1_000_000, 0)
+
+
 async def test_verdict_moves_no_money_if_an_opinion_that_it_counted_has_changed(office: Office) -> None:
     office.node.put_rules()
     await office.set_thresholds("two_person_above_minor = 0")
