@@ -38,9 +38,9 @@ async def test_archived_purchase_is_not_sent_again_and_can_still_be_reversed(tmp
     archive(platform.town.node)
     assert archived(platform.bank.store, "outgoing-payment") == 1
     platform.town.node.term += 1
-    assert await platform.engine.claim([rails_pb2.Capacity(partner="alpha", sends_max=9)]) == ([], [])
+    assert await platform.claims.claim([rails_pb2.Capacity(partner="alpha", sends_max=9)]) == ([], [])
     late = rails_pb2.Report(payment_id=payments[0].payment_id, partner="alpha", outcome=rails_pb2.OUTCOME_REVERSED)
-    (standing,) = await platform.engine.report([late])
+    (standing,) = await platform.reports.report([late])
     assert standing.follow_up.is_refunded
     platform.bank.close()
 
