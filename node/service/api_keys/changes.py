@@ -206,5 +206,5 @@ def claims_on_approval(store: LedgerStore, proposed: raft_pb2.Proposed) -> Itera
         put, key = command.put_document, API_KEY.written_by(command)
         if key is not None and put.replaces_version == API_KEY.version(store, put.key):
             for claim in claims_for(store, put.key, key, put.author):
-                claim.request_id = sources.random_bytes(16)  # A refused group uses it up, but leaves the claim free.
+                claim.request_id = sources.random_bytes(16)  # A refused group would use up a derived ID for ever.
                 yield claim

@@ -58,7 +58,7 @@ class Verdicts:
 
         If the payment no longer waits, no opinion is stored and the ledger replies with the first verdict.
         """
-        # No opinion may come between the count and the verdict: neither one that is on its way, nor a later leader's.
+        # The opinions must not change before the verdict applies, so wait for unapplied ones and keep to this term.
         # A refused group would use up the verdict's IDs, and before ATOMIC_GROUPS the verdict would apply anyway.
         name = OPINIONS.name, OPINIONS.key(payment_id)
         await self._admission.wait_for_commands(lambda one: (one.put_document.kind, one.put_document.key) == name)

@@ -92,7 +92,7 @@ class Reports:
         return payment
 
     def _record(self, transaction: Transaction, payment: Outgoing, report: pb.Report, *, with_booking: bool) -> None:
-        """Write what a report changes, and with `with_booking` also the transfers that follow from it."""
+        """Write a report's changes to the payment's records, and with `with_booking` also the resulting transfers."""
         progress = transaction.read(PROGRESS, payment.key) or outgoing.Progress(payment_id=f"{payment.payment_id:032x}")
         if self._store.generation.position and payment.kind == PaymentKind.SEND_TO_WALLET:
             # The connector reports the transfer ID first, and sends only if the payment stays in its state.
