@@ -10,7 +10,7 @@ from kibubu.business.v1 import keys_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
-from node.ledger.ruleset import SAFEGUARDS
+from node.ledger.ruleset import ATOMIC_GROUPS, SAFEGUARDS
 from node.ledger.statuses import CommandStatus
 from node.outputs.callbacks.records import ONE_URL_FOR_BOTH, REGISTRATION, first_salts, has_one_url
 from node.payments.kinds import MERCHANT_KEYS
@@ -65,6 +65,7 @@ class KeysServicer(Servicer, keys_pb2_grpc.KeysServiceServicer):
     @leader_only
     async def PutKey(self, request: pb.PutKeyRequest, context: Any) -> pb.PutKeyResponse:
         await self._barrier()
+        await self._admission.wait_for_commands(changes.is_claim)
         key_id, author, proposal_id = request.key.key_id, person_of(context.auth_context()), ""
         own, record = self._own_key(request, context), self._keys.record(key_id)
         before, version = (record.value, record.version) if record else (None, 0)
@@ -83,6 +84,9 @@ class KeysServicer(Servicer, keys_pb2_grpc.KeysServiceServicer):
             if not after.withdrawn:
                 salts = [] if before else await first_salts(self._store, self._keys.key_ring, after.business)
                 claims = [*changes.claims_for(self._store, key_id, after, author)]
+                if claims and not waits and self._store.rules >= ATOMIC_GROUPS:
+                    await self._write([*salts, *map(changes.with_new_id, (*claims, command))], is_atomic=True)
+                    return pb.PutKeyResponse(key=self._described(key_id))
                 # The approval makes a proposal's claims, except during an upgrade: an older leader would not.
                 await self._write(salts if waits and self._store.rules >= SAFEGUARDS else [*salts, *claims])
             proposal_id = await self._write_or_propose(command, waits=waits)
@@ -184,11 +188,12 @@ class KeysServicer(Servicer, keys_pb2_grpc.KeysServiceServicer):
         await self._write([command])
         return proposal_id
 
-    async def _write(self, commands: Sequence[raft_pb2.Command]) -> None:
-        for outcome in (await self._admission.submit(commands=commands)).commands if commands else ():
+    async def _write(self, commands: Sequence[raft_pb2.Command], *, is_atomic: bool = False) -> None:
+        groups = [(len(commands), 0)] if is_atomic else []
+        for outcome in (await self._admission.submit(commands=commands, groups=groups)).commands if commands else ():
             if outcome.status == CommandStatus.DOCUMENT_VERSION_DIFFERS:
                 raise InvalidRequestError(_CHANGED_MEANWHILE)
-            if outcome.status != CommandStatus.OK:
+            if outcome.status not in (CommandStatus.OK, CommandStatus.GROUP_FAILED):  # Another member has the cause.
                 raise InvalidRequestError(
                     f"the ledger refused the change: {CommandStatus(outcome.status).name.lower()}"
                 )

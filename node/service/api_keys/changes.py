@@ -205,6 +205,14 @@ def claims_on_approval(store: LedgerStore, proposed: raft_pb2.Proposed) -> Itera
     for command in proposed.commands:
         put, key = command.put_document, API_KEY.written_by(command)
         if key is not None and put.replaces_version == API_KEY.version(store, put.key):
-            for claim in claims_for(store, put.key, key, put.author):
-                claim.request_id = sources.random_bytes(16)  # A refused group would use up a derived ID for ever.
-                yield claim
+            yield from map(with_new_id, claims_for(store, put.key, key, put.author))
+
+
+def is_claim(command: raft_pb2.Command) -> bool:
+    return command.put_document.kind in (SECRET_OWNER.name, BUSINESS_ACCOUNT.name)
+
+
+def with_new_id(command: raft_pb2.Command) -> raft_pb2.Command:
+    """Give a member of an atomic group a random request ID. A refused group would use up a derived one for ever."""
+    command.request_id = sources.random_bytes(16)
+    return command

@@ -18,7 +18,7 @@ from node.ledger.ruleset import RELATIONS
 from node.ledger.statuses import FraudDecision
 from node.service.accounts.customer_records import CUSTOMER, SUSPENSION, Customer, Identity, Suspension
 from node.service.api_keys.changes import claims_on_approval
-from node.service.api_keys.keys import SECRET_OWNER, SecretOwner
+from node.service.api_keys.keys import BUSINESS_ACCOUNT, SECRET_OWNER, BoundAccount, BusinessAccount, SecretOwner
 from node.service.approvals.proposals import Proposals
 from node.service.approvals.summaries import Fact, texts_of
 from node.service.fraud.rules import rules_of
@@ -149,6 +149,48 @@ async def test_approved_key_claims_nothing_if_its_secret_is_taken_at_the_same_ti
     assert bank.keys.business_of(bank.shop.account) == "duka"
 
 
+async def overlapping(bank: Bank, *calls: Any) -> list[Any]:
+    """Start each call while the entries of the earlier ones are not applied yet."""
+    bank.node.immediate, tasks = False, []
+    for call in calls:
+        tasks.append(asyncio.create_task(call))
+        await bank.node.until_waiting(len(tasks))
+    bank.node.immediate = True
+    while bank.node.waiting:
+        bank.node.apply_next()
+    return await asyncio.gather(*tasks, return_exceptions=True)
+
+
+@pytest.mark.parametrize("business", ["duka", "other"])
+async def test_approval_of_a_key_sees_the_claims_of_one_in_flight(bank: Bank, business: str) -> None:
+    later = (await make(bank, None, "new-key-2", OPERATIONS, business=business)).proposal_id
+    digest = (await bank.shown(later)).digest
+    approval = bank.call("DecideProposal", SECOND, proposal_id=later, digest=digest, approve=True)
+    made, result = await overlapping(bank, make(bank, None, "new-key-1", "operator/amina"), approval)
+    assert made.key.business == "duka"
+    if business == "duka":
+        assert result.proposal.outcome == "ok"
+    else:
+        assert "belongs to duka" in str(result)
+        assert not (await bank.shown(later)).checker
+
+
+async def test_overlapping_keys_of_one_business_and_a_retry_all_succeed(bank: Bank) -> None:
+    for pair in (("new-key-1", "new-key-2"), ("new-key-3", "new-key-3")):
+        made = await overlapping(bank, *(make(bank, None, one, "operator/amina") for one in pair))
+        assert tuple(one.key.key_id for one in made) == pair
+
+
+async def test_key_without_approval_claims_nothing_if_its_account_is_taken_at_the_same_time(bank: Bank) -> None:
+    node, number = bank.town.node, bank.shop.account
+    taken = BusinessAccount(BoundAccount("till", bank.shop.number, "KES", number), "other")
+    node.before_next_entry(lambda: node.command(put_document=BUSINESS_ACCOUNT.put(number, taken).put_document))
+    with pytest.raises(AbortedError, match="somebody else has changed"):
+        await make(bank, None, "new-key-1", "operator/amina")
+    assert (bank.keys.find("new-key-1"), bank.store.documents("api_secret", "", 10)) == (None, [])
+    assert (await make(bank, None, "new-key-1", "operator/amina", business="other")).key.business == "other"
+
+
 async def test_approved_key_may_name_one_account_by_two_numbers(bank: Bank) -> None:
     handle = {"key": "till", "value": "654321"}
     added = {"request_id": bank.new_id(), "account_number": bank.shop.account, "add_handle": handle}
@@ -170,16 +212,9 @@ async def test_approved_tiers_apply_although_no_group_may_hold_them(bank: Bank) 
 
 async def test_verdict_that_waits_for_another_leaves_no_empty_audit_record(bank: Bank) -> None:
     bank.town.check.decision = FraudDecision.HOLD
-    held, calls = await bank.id_of((await bank.pay()).receipt), []
-    bank.node.immediate = False
-    for analyst in ("analyst/imani", "analyst/juma"):
-        deciding = bank.call("DecideHeldPayment", analyst, payment_id=held, verdict=VERDICT_RELEASE)
-        calls.append(asyncio.create_task(deciding))
-        await bank.node.until_waiting(len(calls))
-    bank.node.immediate = True
-    while bank.node.waiting:
-        bank.node.apply_next()
-    await asyncio.gather(*calls)
+    held, analysts = await bank.id_of((await bank.pay()).receipt), ("analyst/imani", "analyst/juma")
+    calls = (bank.call("DecideHeldPayment", one, payment_id=held, verdict=VERDICT_RELEASE) for one in analysts)
+    assert not any(isinstance(one, Exception) for one in await overlapping(bank, *calls))
     counts = [one.change_count for one in await bank.listed() if one.method == "DecideHeldPayment"]
     assert min(counts) > 0
 
