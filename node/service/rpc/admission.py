@@ -5,7 +5,8 @@ lone submission is proposed at once, and a thousand share one entry and one disk
 
 Committing an entry costs every node as much as tens of calls. Only two small entries are therefore in flight at a time.
 When few of many recent callers are queued, they wait for the others for up to two commit times. Commits take longer on
-a busy machine, so entries become fewer and larger there.
+a busy machine, so entries become fewer and larger there. Record writes also wait for the entry of the next payments,
+if many are on their way.
 """
 
 from __future__ import annotations
@@ -33,6 +34,8 @@ from node.service.limits import (
     LINGER_MIN_S,
     LINGER_ROUNDS,
     OUTCOME_WAIT_S,
+    PAYMENTS_AWAITED_MIN,
+    PAYMENTS_AWAITED_S,
     QUEUED_COMMANDS_MAX,
     QUEUED_TRANSFERS_MAX,
     SMALL_ENTRIES_IN_FLIGHT_MAX,
@@ -134,11 +137,14 @@ class Admission:
         self._in_flight = self._callers_in_flight = 0
         self._pump_is_due = False
         self._lingering: asyncio.TimerHandle | None = None
+        self._lingering_until_s = 0.0
+        self._awaits_payments_until_s = 0.0  # 0 once anything urgent is queued
         self._round_s = 0.0  # the average time from proposing an entry to applying it
         self._callers: deque[int] = deque([0], CROWD_ENTRIES)  # the number of active callers at each recent entry
         self._audit = AuditWriter(lambda: self.ready_term)
         self.revocations = Revocations(lambda: [one.revokes for one in chain(*self._proposed.values(), self._waiting)])
         self.on_applied: Callable[[], None] = lambda: None  # called after each entry proposed here has been applied
+        self.undecided_payments: Callable[[], int] = lambda: 0  # counts those that are in the log or on their way to it
 
     @property
     def queue_length(self) -> int:
@@ -239,6 +245,10 @@ class Admission:
         self._queued_commands += n_commands
         if n_commands:
             item.revokes = self.revocations.note(commands, revokes)
+        if n_payments or item.revokes or not n_commands:
+            self._awaits_payments_until_s = 0.0
+        elif not self._waiting:
+            self._awaits_payments_until_s = self._loop.time() + PAYMENTS_AWAITED_S
         self._waiting.append(item)
         self._wake()
         if wait_s is None:
@@ -252,13 +262,20 @@ class Admission:
     def _wake(self) -> None:
         if self._pump_is_due or not self._waiting or not self._may_propose():
             return
-        if self._awaits_more_callers():
-            if self._lingering is None:
-                linger_s = min(max(self._round_s * LINGER_ROUNDS, LINGER_MIN_S), LINGER_MAX_S)
-                self._lingering = self._loop.call_later(linger_s, self._pump)
-            return
-        self._pump_is_due = True
-        self._loop.call_soon(self._pump)  # Wait one loop iteration, so that simultaneous calls share an entry.
+        if self._awaits_payments():
+            self._linger(self._awaits_payments_until_s)
+        elif self._awaits_more_callers():
+            self._linger(self._loop.time() + min(max(self._round_s * LINGER_ROUNDS, LINGER_MIN_S), LINGER_MAX_S))
+        else:
+            self._pump_is_due = True
+            self._loop.call_soon(self._pump)  # Wait one loop iteration, so that simultaneous calls share an entry.
+
+    def _linger(self, until_s: float) -> None:
+        if self._lingering is not None:
+            if self._lingering_until_s <= until_s:
+                return
+            self._lingering.cancel()
+        self._lingering, self._lingering_until_s = self._loop.call_at(until_s, self._pump), until_s
 
     def _pump(self) -> None:
         self._pump_is_due = False
@@ -274,6 +291,12 @@ class Admission:
         if self.queue_length > SMALL_ENTRY_MAX:
             return self._in_flight < ENTRIES_IN_FLIGHT_MAX
         return self._in_flight < (1 if self._awaits_more_callers() else SMALL_ENTRIES_IN_FLIGHT_MAX)
+
+    def _awaits_payments(self) -> bool:
+        if self._loop.time() >= self._awaits_payments_until_s:
+            return False
+        proposed = sum([item.payment_count for items in self._proposed.values() for item in items])
+        return self.undecided_payments() - proposed >= PAYMENTS_AWAITED_MIN
 
     def _awaits_more_callers(self) -> bool:
         """Return whether to delay a tiny entry, because more callers were active recently and should soon return."""

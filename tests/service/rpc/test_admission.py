@@ -6,6 +6,7 @@ import asyncio
 
 import numpy as np
 import pytest
+from kibubu.raft.v1.raft_pb2 import Command
 from prometheus_client import CollectorRegistry
 
 from node.consensus.contract import ProposalStatus
@@ -14,6 +15,7 @@ from node.service.limits import (
     CROWD_ENTRIES,
     CROWD_MIN,
     ENTRIES_IN_FLIGHT_MAX,
+    PAYMENTS_AWAITED_MIN,
     QUEUED_TRANSFERS_MAX,
     SMALL_ENTRIES_IN_FLIGHT_MAX,
     SMALL_ENTRY_MAX,
@@ -153,6 +155,76 @@ async def test_who_comes_alone_after_a_crowd_waits_a_few_times_only(
         engine.apply()
         await alone
     assert waited == CROWD_ENTRIES
+
+
+WRITE = {"commands": [Command(put_document={"kind": "note", "key": "1"})]}
+PAYMENTS = {"payments": np.zeros(PAYMENTS_AWAITED_MIN, PAYMENT).tobytes()}
+
+
+@pytest.fixture
+def busy(admission: Admission, monkeypatch: pytest.MonkeyPatch) -> Admission:
+    monkeypatch.setattr(admission_module, "PAYMENTS_AWAITED_S", 3_600)
+    admission.undecided_payments = lambda: PAYMENTS_AWAITED_MIN
+    return admission
+
+
+async def submitted(admission: Admission, *submissions: dict) -> list[asyncio.Future[Applied]]:
+    calls = []
+    for one in submissions:
+        calls.append(asyncio.ensure_future(admission.submit(**one)))
+        await settle()
+    return calls
+
+
+async def apply_all(engine: HandDriven, calls: list[asyncio.Future[Applied]]) -> None:
+    async with asyncio.timeout(30):
+        while not all(one.done() for one in calls):
+            await asyncio.sleep(0)
+            if engine.proposals:
+                engine.apply()
+    await asyncio.gather(*calls)
+
+
+@pytest.mark.parametrize(
+    "urgent",
+    [PAYMENTS, {"transfers": packed(1)}, {}, {"commands": [Command(block_account={"account_number": 7})]}],
+    ids=["payments", "transfers", "barrier", "block"],
+)
+async def test_a_record_write_waits_for_coming_payments_or_anything_urgent(
+    engine: HandDriven, busy: Admission, urgent: dict
+) -> None:
+    calls = await submitted(busy, WRITE, WRITE)
+    assert not engine.proposals
+    calls += await submitted(busy, urgent)
+    assert (len(engine.proposals), busy.queue_length) == (1, 0)
+    await apply_all(engine, calls)
+
+
+async def test_a_record_write_does_not_wait_for_payments_that_are_proposed(engine: HandDriven, busy: Admission) -> None:
+    calls = await submitted(busy, PAYMENTS, WRITE)
+    assert len(engine.proposals) == 2
+    await apply_all(engine, calls)
+
+
+async def test_a_record_write_does_not_wait_for_few_payments(engine: HandDriven, busy: Admission) -> None:
+    busy.undecided_payments = lambda: PAYMENTS_AWAITED_MIN - 1
+    calls = await submitted(busy, WRITE)
+    assert len(engine.proposals) == 1
+    await apply_all(engine, calls)
+
+
+async def test_a_record_write_is_proposed_if_the_payments_never_come(engine: HandDriven, admission: Admission) -> None:
+    admission.undecided_payments = lambda: PAYMENTS_AWAITED_MIN
+    await apply_all(engine, await submitted(admission, WRITE))
+    assert engine.position == 1
+
+
+async def test_a_transfer_that_waits_for_a_crowd_does_not_wait_for_payments(
+    engine: HandDriven, busy: Admission
+) -> None:
+    await apply_all(engine, [asyncio.ensure_future(busy.submit(transfers=packed(n))) for n in range(CROWD_MIN)])
+    await apply_all(engine, await submitted(busy, WRITE, {"transfers": packed(1)}))
+    assert engine.position == 2
 
 
 async def test_a_crowd_that_does_not_come_again_is_waited_for_only_a_moment(
