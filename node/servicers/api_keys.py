@@ -65,7 +65,6 @@ class KeysServicer(Servicer, keys_pb2_grpc.KeysServiceServicer):
     @leader_only
     async def PutKey(self, request: pb.PutKeyRequest, context: Any) -> pb.PutKeyResponse:
         await self._barrier()
-        await self._admission.wait_for_commands(changes.is_claim)
         key_id, author, proposal_id = request.key.key_id, person_of(context.auth_context()), ""
         own, record = self._own_key(request, context), self._keys.record(key_id)
         before, version = (record.value, record.version) if record else (None, 0)
@@ -81,15 +80,11 @@ class KeysServicer(Servicer, keys_pb2_grpc.KeysServiceServicer):
             is_faster = before is not None and after.requests_per_s_max > before.requests_per_s_max
             widens = changes.widens_key(before, after) or (own is not None and is_faster)
             waits = needs_two and widens
-            if not after.withdrawn:
+            if after.withdrawn:
+                proposal_id = await self._write_or_propose(command, waits=waits)
+            else:
                 salts = [] if before else await first_salts(self._store, self._keys.key_ring, after.business)
-                claims = [*changes.claims_for(self._store, key_id, after, author)]
-                if claims and not waits and self._store.rules >= ATOMIC_GROUPS:
-                    await self._write([*salts, *map(changes.with_new_id, (*claims, command))], is_atomic=True)
-                    return pb.PutKeyResponse(key=self._described(key_id))
-                # The approval makes a proposal's claims, except during an upgrade: an older leader would not.
-                await self._write(salts if waits and self._store.rules >= SAFEGUARDS else [*salts, *claims])
-            proposal_id = await self._write_or_propose(command, waits=waits)
+                proposal_id = await self._write_with_claims(command, after, salts, waits=waits)
         return pb.PutKeyResponse(key=self._described(key_id), proposal_id=proposal_id)
 
     def _key_after(
@@ -174,6 +169,22 @@ class KeysServicer(Servicer, keys_pb2_grpc.KeysServiceServicer):
     def _described(self, key_id: str) -> pb.Key | None:
         record = self._keys.record(key_id)
         return self._keys.described(record) if record is not None else None
+
+    async def _write_with_claims(
+        self, command: raft_pb2.Command, key: StoredKey, salts: Sequence[raft_pb2.Command], *, waits: bool
+    ) -> str:
+        """Claim the key's secret and accounts, and otherwise work like `_write_or_propose`."""
+        key_id, author = command.put_document.key, command.put_document.author
+        await changes.wait_for_rivals(self._admission, changes.claims_for(self._store, key_id, key, author))
+        if API_KEY.read(self._store, key_id) == key:  # The rival was this call's first attempt.
+            return ""
+        claims = [*changes.claims_for(self._store, key_id, key, author)]
+        if claims and not waits and self._store.rules >= ATOMIC_GROUPS:
+            await self._write([*salts, *map(changes.with_new_id, (*claims, command))], is_atomic=True)
+            return ""
+        # The approval makes a proposal's claims, except during an upgrade: an older leader would not.
+        await self._write(salts if waits and self._store.rules >= SAFEGUARDS else [*salts, *claims])
+        return await self._write_or_propose(command, waits=waits)
 
     async def _write_or_propose(self, command: raft_pb2.Command, *, waits: bool) -> str:
         """Log the command, or if `waits` is set, propose it for approval. Return the proposal's ID, or ""."""

@@ -5,7 +5,8 @@ When a key takes effect, claims reserve its secret for that key, and its account
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from operator import attrgetter
 
 from kibubu.business.v1.keys_pb2 import Key, KeyAccount, PutBusinessAccountRequest, PutKeyRequest, Repeats, Right
 from kibubu.raft.v1 import raft_pb2
@@ -26,10 +27,12 @@ from node.service.api_keys.keys import (
     StoredKey,
     hash_of,
 )
+from node.service.rpc.admission import Admission
 from node.service.rpc.errors import InvalidRequestError
 from node.storage.books.ledger_store import LedgerStore
 
 _SPENDING = frozenset(map(Right.Name, (Right.RIGHT_COLLECT, Right.RIGHT_PAY_OUT, Right.RIGHT_REVERSE)))
+_NAME_AND_VERSION = attrgetter("kind", "key", "replaces_version")
 _NEW_KEY = StoredKey("", "", (), (), {}, 0, "", repeats="REPEATS_REFUSE", collects_from_own_accounts=False)
 
 
@@ -208,8 +211,10 @@ def claims_on_approval(store: LedgerStore, proposed: raft_pb2.Proposed) -> Itera
             yield from map(with_new_id, claims_for(store, put.key, key, put.author))
 
 
-def is_claim(command: raft_pb2.Command) -> bool:
-    return command.put_document.kind in (SECRET_OWNER.name, BUSINESS_ACCOUNT.name)
+async def wait_for_rivals(admission: Admission, claims: Iterable[raft_pb2.Command]) -> None:
+    """Wait until no other claim to the same secret or account is in flight. The claims may then be out of date."""
+    if names := {(one.put_document.kind, one.put_document.key, 0) for one in claims}:
+        await admission.wait_for_commands(lambda one: _NAME_AND_VERSION(one.put_document) in names)
 
 
 def with_new_id(command: raft_pb2.Command) -> raft_pb2.Command:

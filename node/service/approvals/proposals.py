@@ -29,8 +29,7 @@ from node.ledger.records import TRANSFER, TRANSFER_WORDS, Records
 from node.ledger.statuses import CommandStatus, Status, TransferCode
 from node.service import sources
 from node.service.accounts.status import closing_records
-from node.service.api_keys.changes import claims_on_approval, is_claim
-from node.service.api_keys.keys import API_KEY
+from node.service.api_keys.changes import claims_on_approval, wait_for_rivals
 from node.service.approvals import staff_rules
 from node.service.approvals.maker_checker import (
     STATES,
@@ -242,8 +241,8 @@ class Proposals:
         key, commands, transfers = f"{stored.header.key}/decision", stored.proposed.commands, stored.proposed.transfers
         if decision.approve and check_approval is not None:
             await check_approval(stored.proposed)
-        if decision.approve and any(map(API_KEY.written_by, commands)):
-            await self._admission.wait_for_commands(is_claim)  # A failed group would use up the proposal.
+        if decision.approve:  # A failed group would use up the proposal.
+            await wait_for_rivals(self._admission, claims_on_approval(self._store, stored.proposed))
         groups = []
         if decision.approve and policy.complete is not None:
             completed = policy.complete(self._store, stored.proposed)

@@ -181,6 +181,15 @@ async def test_overlapping_keys_of_one_business_and_a_retry_all_succeed(bank: Ba
         assert tuple(one.key.key_id for one in made) == pair
 
 
+async def test_a_withdrawal_does_not_wait_for_the_claims_of_another_key(bank: Bank) -> None:
+    key = (await make(bank, None, "new-key-1", "operator/amina")).key
+    key.withdrawn, position = True, bank.store.applied_position
+    await overlapping(
+        bank, make(bank, None, "new-key-2", "operator/amina"), bank.call("PutKey", "operator/amina", key=key)
+    )
+    assert (bank.keys.record("new-key-1").value.withdrawn, bank.store.applied_position) == (True, position + 2)
+
+
 async def test_key_without_approval_claims_nothing_if_its_account_is_taken_at_the_same_time(bank: Bank) -> None:
     node, number = bank.town.node, bank.shop.account
     taken = BusinessAccount(BoundAccount("till", bank.shop.number, "KES", number), "other")
