@@ -327,7 +327,7 @@ def sms_config(layout: Layout) -> str:
         "nodes": layout.api_addresses,
         "book_file": layout.data_dir(SMS) / "outbox.sqlite",
         "start": "beginning",
-        "senders": 1_000,  # They share two syncs. The default suits a provider's limits, and a file has none.
+        "senders": 1_000,  # Messages in flight share their disk syncs, and a file has no rate limit.
         "gateway": {"kind": "file", "file": layout.sms_file},
     }
     return config_text(content | process_tables(layout, "outbox", SMS))

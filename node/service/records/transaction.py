@@ -176,8 +176,9 @@ def _request_ids(now_ns: int) -> Iterator[bytes]:
 
 
 async def submit_each(
-    admission: Admission, transactions: Sequence[Transaction], *, wait_s: float | None = None, term: int | None = None
-) -> tuple[list[bool], Applied]:
+    admission: Admission, transactions: Sequence[Transaction], *, wait_s: float | None = None, term: int | None = None,
+    may_wait: bool = False,
+) -> tuple[list[bool], Applied]:  # fmt: skip
     """Log independent transactions in one entry. Return whether each was accepted, and the ledger's results."""
     commands, groups = list[raft_pb2.Command](), []
     ids = _request_ids(transactions[0].now_ns) if transactions else None
@@ -187,7 +188,9 @@ async def submit_each(
             raise ValueError("a transaction with transfers must write a record")
         groups.append((len(own), len(one.transfers) // TRANSFER.itemsize))
     transfers = b"".join([one.transfers for one in transactions])
-    applied = await admission.submit(commands=commands, transfers=transfers, groups=groups, wait_s=wait_s, term=term)
+    applied = await admission.submit(
+        commands=commands, transfers=transfers, groups=groups, wait_s=wait_s, term=term, may_wait=may_wait
+    )
     statuses, ends = [one.status for one in applied.commands], accumulate([size for size, _ in groups], initial=0)
     return [not any(statuses[first:end]) for first, end in pairwise(ends)], applied
 
@@ -243,7 +246,7 @@ class Writer(Generic[T]):
         """Log the commands as one group on behalf of the callers, and return whether the ledger accepted them."""
         write_for(jointly(call.actor for call in callers))
         applied = await self._admission.submit(
-            commands=commands, groups=[(len(commands), 0)], wait_s=None, term=self._term
+            commands=commands, groups=[(len(commands), 0)], wait_s=None, term=self._term, may_wait=True
         )
         return not any(outcome.status for outcome in applied.commands)
 

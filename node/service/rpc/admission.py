@@ -5,8 +5,8 @@ lone submission is proposed at once, and a thousand share one entry and one disk
 
 Committing an entry costs every node as much as tens of calls. Only two small entries are therefore in flight at a time.
 When few of many recent callers are queued, they wait for the others for up to two commit times. Commits take longer on
-a busy machine, so entries become fewer and larger there. Record writes also wait for the entry of the next payments,
-if many are on their way.
+a busy machine, so entries become fewer and larger there. Background writes also wait for the entry of the next
+payments, if many are on their way.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from node.ledger.history import CommandOutcome
 from node.ledger.records import BATCH_TRANSFERS_MAX, PAYMENT, TRANSFER, Records, TransferFlag
 from node.service import sources
 from node.service.limits import (
+    AWAITING_BYTES_MAX,
     CROWD_ENTRIES,
     CROWD_MIN,
     ENTRIES_IN_FLIGHT_MAX,
@@ -144,7 +145,7 @@ class Admission:
         self._audit = AuditWriter(lambda: self.ready_term)
         self.revocations = Revocations(lambda: [one.revokes for one in chain(*self._proposed.values(), self._waiting)])
         self.on_applied: Callable[[], None] = lambda: None  # called after each entry proposed here has been applied
-        self.undecided_payments: Callable[[], int] = lambda: 0  # counts those that are in the log or on their way to it
+        self.undecided_payments: Callable[[], int] = lambda: 0  # includes the payments that are already proposed
 
     @property
     def queue_length(self) -> int:
@@ -200,6 +201,7 @@ class Admission:
         thresholds_version: int = 0,
         wait_s: float | None = OUTCOME_WAIT_S,
         term: int | None = None,
+        may_wait: bool = False,
     ) -> Applied:
         """Queue a submission for the next log entry, and return its result once it has been applied.
 
@@ -208,6 +210,7 @@ class Admission:
         `ready_term` equals it. `groups` divides the submission into atomic groups, each with that number of commands
         and of transfers. `rewrapped_keys` replace stored customer keys, and must come with a command. `revokes` names
         accounts whose payments must be validated again after the commands, unless they are already submitted.
+        With `may_wait`, a small submission waits up to PAYMENTS_AWAITED_S to share the entry of the next payments.
 
         Raises NotAppliedError, QueueFullError or UnknownOutcomeError, or InvalidRequestError if the commands are too
         large for one entry.
@@ -245,7 +248,7 @@ class Admission:
         self._queued_commands += n_commands
         if n_commands:
             item.revokes = self.revocations.note(commands, revokes)
-        if n_payments or item.revokes or not n_commands:
+        if not may_wait or item.revokes or command_bytes > AWAITING_BYTES_MAX:
             self._awaits_payments_until_s = 0.0
         elif not self._waiting:
             self._awaits_payments_until_s = self._loop.time() + PAYMENTS_AWAITED_S

@@ -12,6 +12,7 @@ from prometheus_client import CollectorRegistry
 from node.consensus.contract import ProposalStatus
 from node.ledger.records import PAYMENT, TRANSFER, TransferFlag
 from node.service.limits import (
+    AWAITING_BYTES_MAX,
     CROWD_ENTRIES,
     CROWD_MIN,
     ENTRIES_IN_FLIGHT_MAX,
@@ -157,7 +158,7 @@ async def test_who_comes_alone_after_a_crowd_waits_a_few_times_only(
     assert waited == CROWD_ENTRIES
 
 
-WRITE = {"commands": [Command(put_document={"kind": "note", "key": "1"})]}
+WRITE = {"commands": [Command(put_document={"kind": "note", "key": "1"})], "may_wait": True}
 PAYMENTS = {"payments": np.zeros(PAYMENTS_AWAITED_MIN, PAYMENT).tobytes()}
 
 
@@ -187,8 +188,15 @@ async def apply_all(engine: HandDriven, calls: list[asyncio.Future[Applied]]) ->
 
 @pytest.mark.parametrize(
     "urgent",
-    [PAYMENTS, {"transfers": packed(1)}, {}, {"commands": [Command(block_account={"account_number": 7})]}],
-    ids=["payments", "transfers", "barrier", "block"],
+    [
+        PAYMENTS,
+        {"transfers": packed(1)},
+        {},
+        WRITE | {"may_wait": False},
+        WRITE | {"commands": [Command(block_account={"account_number": 7})]},
+        WRITE | {"commands": [Command(put_document={"kind": "note", "key": "2", "body": bytes(AWAITING_BYTES_MAX)})]},
+    ],
+    ids=["payments", "transfers", "barrier", "staff", "block", "large"],
 )
 async def test_a_record_write_waits_for_coming_payments_or_anything_urgent(
     engine: HandDriven, busy: Admission, urgent: dict

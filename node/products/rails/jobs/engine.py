@@ -202,7 +202,7 @@ class OutgoingEngine:
         async def submit() -> bool:
             is_accepted = False
             try:
-                (is_accepted,), _ = await submit_each(self._admission, [transaction], term=term)
+                (is_accepted,), _ = await submit_each(self._admission, [transaction], term=term, may_wait=True)
             finally:
                 schedule, now_ns = self.schedule, self._view.time_ns()
                 for before, after in steps:  # A state that the schedule has read meanwhile may show a later write.
