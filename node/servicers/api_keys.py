@@ -176,7 +176,7 @@ class KeysServicer(Servicer, keys_pb2_grpc.KeysServiceServicer):
         """Claim the key's secret and accounts, and otherwise work like `_write_or_propose`."""
         key_id, author = command.put_document.key, command.put_document.author
         await changes.wait_for_rivals(self._admission, changes.claims_for(self._store, key_id, key, author))
-        if API_KEY.read(self._store, key_id) == key:  # The rival was this call's first attempt.
+        if API_KEY.read(self._store, key_id) == key:  # An earlier attempt stored the key during the wait.
             return ""
         claims = [*changes.claims_for(self._store, key_id, key, author)]
         if claims and not waits and self._store.rules >= ATOMIC_GROUPS:
@@ -204,7 +204,8 @@ class KeysServicer(Servicer, keys_pb2_grpc.KeysServiceServicer):
         for outcome in (await self._admission.submit(commands=commands, groups=groups)).commands if commands else ():
             if outcome.status == CommandStatus.DOCUMENT_VERSION_DIFFERS:
                 raise InvalidRequestError(_CHANGED_MEANWHILE)
-            if outcome.status not in (CommandStatus.OK, CommandStatus.GROUP_FAILED):  # Another member has the cause.
+            # EXISTS answers a retry. With GROUP_FAILED, another member's status names the cause.
+            if outcome.status not in (CommandStatus.OK, CommandStatus.EXISTS, CommandStatus.GROUP_FAILED):
                 raise InvalidRequestError(
                     f"the ledger refused the change: {CommandStatus(outcome.status).name.lower()}"
                 )

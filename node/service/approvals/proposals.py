@@ -241,7 +241,7 @@ class Proposals:
         key, commands, transfers = f"{stored.header.key}/decision", stored.proposed.commands, stored.proposed.transfers
         if decision.approve and check_approval is not None:
             await check_approval(stored.proposed)
-        if decision.approve:  # A failed group would use up the proposal.
+        if decision.approve:  # A rival claim in flight would fail the group and use up the proposal.
             await wait_for_rivals(self._admission, claims_on_approval(self._store, stored.proposed))
         groups = []
         if decision.approve and policy.complete is not None:

@@ -181,13 +181,25 @@ async def test_overlapping_keys_of_one_business_and_a_retry_all_succeed(bank: Ba
         assert tuple(one.key.key_id for one in made) == pair
 
 
-async def test_a_withdrawal_does_not_wait_for_the_claims_of_another_key(bank: Bank) -> None:
+async def test_withdrawal_and_approval_do_not_wait_for_the_claims_of_another_key(bank: Bank) -> None:
     key = (await make(bank, None, "new-key-1", "operator/amina")).key
-    key.withdrawn, position = True, bank.store.applied_position
-    await overlapping(
-        bank, make(bank, None, "new-key-2", "operator/amina"), bank.call("PutKey", "operator/amina", key=key)
-    )
-    assert (bank.keys.record("new-key-1").value.withdrawn, bank.store.applied_position) == (True, position + 2)
+    key.withdrawn, later = True, (await make(bank, None, "new-key-2", OPERATIONS)).proposal_id
+    approval = {"proposal_id": later, "digest": (await bank.shown(later)).digest, "approve": True}
+    for other, call in (
+        ("new-key-3", bank.call("PutKey", "operator/amina", key=key)),
+        ("new-key-4", bank.call("DecideProposal", SECOND, **approval)),
+    ):
+        position = bank.store.applied_position
+        await overlapping(bank, make(bank, None, other, "operator/amina"), call)
+        assert bank.store.applied_position == position + 2, "a wait would add an empty entry"
+    assert [bank.keys.record(one).value.withdrawn for one in ("new-key-1", "new-key-2")] == [True, False]
+
+
+async def test_overlapping_retry_of_a_key_change_succeeds(bank: Bank) -> None:
+    key = (await make(bank, None, "new-key-1", "operator/amina")).key
+    key.requests_per_s_max = 7
+    changed = await overlapping(bank, *(bank.call("PutKey", "operator/amina", key=key) for _ in range(2)))
+    assert [one.key.requests_per_s_max for one in changed] == [7, 7]
 
 
 async def test_key_without_approval_claims_nothing_if_its_account_is_taken_at_the_same_time(bank: Bank) -> None:
