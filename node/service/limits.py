@@ -18,8 +18,9 @@ SMALL_ENTRY_MAX, SMALL_ENTRIES_IN_FLIGHT_MAX = 256, 2
 TINY_ENTRY_MAX, CROWD_MIN, CROWD_ENTRIES = 31, 4, 4
 # The length of that delay: this many commit times, within these bounds.
 LINGER_ROUNDS, LINGER_MIN_S, LINGER_MAX_S = 2, 0.002, 0.008
-# While at least this many payments are on their way to the log, small background writes wait to share their entry.
-PAYMENTS_AWAITED_MIN, PAYMENTS_AWAITED_S, AWAITING_BYTES_MAX = 16, 0.06, 64 * 1_024
+PAYMENTS_AWAITED_MIN = 16  # while this many are on their way to the log, a submission may wait to share their entry
+PAYMENTS_AWAITED_S = 0.06  # the longest such wait
+AWAITING_BYTES_MAX = 64 * 1_024  # a submission with more bytes of commands does not wait
 SCORING_ROUNDS_MAX = 2  # batches of raw transfers: one is scored while the next one's features are computed
 SCORED_ROUNDS_IN_FLIGHT_MAX = SCORING_ROUNDS_MAX + ENTRIES_IN_FLIGHT_MAX  # scored but not yet applied
 COMMANDS_IN_CALL_MAX = 1_000

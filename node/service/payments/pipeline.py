@@ -308,6 +308,7 @@ class PaymentPipeline:
                 else:
                     finish(payment, reply)
             ended()
+            self._admission.wake()
         if self._other_pins:
             self._accept_other_pins(batch)
 

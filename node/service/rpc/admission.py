@@ -5,8 +5,8 @@ lone submission is proposed at once, and a thousand share one entry and one disk
 
 Committing an entry costs every node as much as tens of calls. Only two small entries are therefore in flight at a time.
 When few of many recent callers are queued, they wait for the others for up to two commit times. Commits take longer on
-a busy machine, so entries become fewer and larger there. Background writes also wait for the entry of the next
-payments, if many are on their way.
+a busy machine, so entries become fewer and larger there. Batches of operations, callback records and partner
+progress also wait for the entry of the next payments, if many are on their way.
 """
 
 from __future__ import annotations
@@ -253,7 +253,7 @@ class Admission:
         elif not self._waiting:
             self._awaits_payments_until_s = self._loop.time() + PAYMENTS_AWAITED_S
         self._waiting.append(item)
-        self._wake()
+        self.wake()
         if wait_s is None:
             return await future
         limit = self._loop.call_later(wait_s, _give_up, future)
@@ -262,7 +262,8 @@ class Admission:
         finally:
             limit.cancel()
 
-    def _wake(self) -> None:
+    def wake(self) -> None:
+        """Propose what is queued, or set the time for that. Call this when `undecided_payments` has fallen."""
         if self._pump_is_due or not self._waiting or not self._may_propose():
             return
         if self._awaits_payments():
@@ -386,7 +387,7 @@ class Admission:
             for item in items:
                 if not item.future.done():
                     item.future.set_exception(self._error(outcome.status))
-        self._wake()
+        self.wake()
         self._loop.call_soon(self._observe, items, proposed_at, time.perf_counter())
 
     def _observe(self, items: list[_Item], proposed_at: float, settled_at: float) -> None:

@@ -194,6 +194,31 @@ async def test_ending_waits_for_the_next_submission_only_under_load(shop: Shop, 
     assert shop.store.applied_position - position == entries
 
 
+@pytest.mark.parametrize("is_logged", [True, False])
+async def test_submission_waits_for_a_payment_on_its_way(shop: Shop, monkeypatch, is_logged) -> None:
+    async def run_later(*arguments, run=shop.leader.pipeline.processor.run):
+        await may_run.wait()
+        if not is_logged:
+            raise NotAppliedError("the leader has changed")
+        return await run(*arguments)
+
+    monkeypatch.setattr(admission, "PAYMENTS_AWAITED_MIN", 1)
+    monkeypatch.setattr(admission, "PAYMENTS_AWAITED_S", 3_600)
+    monkeypatch.setattr(shop.leader.pipeline.processor, "run", run_later)
+    asked, may_run = await shop.submit(pay(shop.customer, shop.till)), asyncio.Event()
+    position = shop.store.applied_position
+    calls = shop.enter_pin(asked.operation), shop.submit(pay(shop.friend, shop.till))
+    both = asyncio.gather(*calls, return_exceptions=True)
+    for _ in range(20):
+        await asyncio.sleep(0)
+    assert shop.store.applied_position == position
+    may_run.set()
+    paid, submitted = await asyncio.wait_for(both, 30)
+    stored_at = OPERATION.at(shop.store, submitted.operation.operation_id, 1).position
+    assert stored_at == position + 1
+    assert paid.position == stored_at if is_logged else isinstance(paid, NotAppliedError)
+
+
 async def test_unreadable_name_fails_only_its_own_submission(shop: Shop, monkeypatch) -> None:
     monkeypatch.setattr(
         shop.leader.view.parties, "name_of", {shop.till.account: "A", shop.friend.account: "B"}.__getitem__
