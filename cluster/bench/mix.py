@@ -49,7 +49,7 @@ SHARES = {
     "save": 3,
 }  # fmt: skip
 _AT_ONCE = 250
-_FUNDS_MINOR, _FLOAT_MINOR = 5_000_000, 10**10
+_FUNDS_MINOR, _FLOAT_MINOR = 40_000_000, 10**10  # the funds are a little below the sample tier's maximum balance
 _LIMIT_MINOR = 7_000_000  # the most that the sample terms allow, because no borrower repays during a run
 _PAID = frozenset({"ok", "provider_has_not_answered"})
 
