@@ -218,6 +218,6 @@ async def wait_for_rivals(admission: Admission, claims: Iterable[raft_pb2.Comman
 
 
 def with_new_id(command: raft_pb2.Command) -> raft_pb2.Command:
-    """Give a member of an atomic group a random request ID. A refused group would use up a derived one for ever."""
+    """Give a member of an atomic group a random request ID. A refused group permanently uses up a derived one."""
     command.request_id = sources.random_bytes(16)
     return command
