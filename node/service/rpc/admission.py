@@ -234,26 +234,12 @@ class Admission:
             raise InvalidRequestError(
                 f"commands: must be at most {COMMANDS_BYTES_MAX} bytes in one call, not {counted}"
             )
-        n_commands, n_transfers = len(commands), len(transfers) // TRANSFER.itemsize
-        n_payments = len(payments) // PAYMENT.itemsize
+        n_payments, n_transfers = len(payments) // PAYMENT.itemsize, len(transfers) // TRANSFER.itemsize
         item = _Item(
             authors, commands, transfers, n_payments, n_transfers, written, command_bytes, payments, future,
             time.perf_counter(), scored, model_version, thresholds_version, term, new_keys, groups, rewrapped_keys,
         )  # fmt: skip
-        if self._queued_transfers + n_transfers > QUEUED_TRANSFERS_MAX:
-            raise self._metrics.queue_full("transfers", "the queue of this node is full; nothing was applied")
-        if self._queued_commands + n_commands > QUEUED_COMMANDS_MAX:
-            raise self._metrics.queue_full("commands", "the queue of this node is full; nothing was applied")
-        self._queued_transfers += n_transfers
-        self._queued_commands += n_commands
-        if n_commands:
-            item.revokes = self.revocations.note(commands, revokes)
-        if not may_wait or item.revokes or command_bytes > AWAITING_BYTES_MAX:
-            self._awaits_payments_until_s = 0.0
-        elif not self._waiting:
-            self._awaits_payments_until_s = self._loop.time() + PAYMENTS_AWAITED_S
-        self._waiting.append(item)
-        self.wake()
+        self._enqueue(item, revokes, may_wait=may_wait)
         if wait_s is None:
             return await future
         limit = self._loop.call_later(wait_s, _give_up, future)
@@ -261,6 +247,23 @@ class Admission:
             return await future
         finally:
             limit.cancel()
+
+    def _enqueue(self, item: _Item, revokes: Set[int], *, may_wait: bool) -> None:
+        """Raises QueueFullError."""
+        if self._queued_transfers + item.transfer_count > QUEUED_TRANSFERS_MAX:
+            raise self._metrics.queue_full("transfers", "the queue of this node is full; nothing was applied")
+        if self._queued_commands + len(item.commands) > QUEUED_COMMANDS_MAX:
+            raise self._metrics.queue_full("commands", "the queue of this node is full; nothing was applied")
+        self._queued_transfers += item.transfer_count
+        self._queued_commands += len(item.commands)
+        if item.commands:
+            item.revokes = self.revocations.note(item.commands, revokes)
+        if not may_wait or item.revokes or item.command_bytes > AWAITING_BYTES_MAX:
+            self._awaits_payments_until_s = 0.0
+        elif not self._waiting:
+            self._awaits_payments_until_s = self._loop.time() + PAYMENTS_AWAITED_S
+        self._waiting.append(item)
+        self.wake()
 
     def wake(self) -> None:
         """Propose what is queued, or set the time for that. Call this when `undecided_payments` has fallen."""
