@@ -107,7 +107,10 @@ class Connector:
         if self._is_stopping:
             return False
         rooms = _limits(partner.capacity(4 * BATCH_MAX) for partner in self.partners.values())
-        capacities = [partner.capacity(self._share_of(name)) for name, partner in self.partners.items()]
+        capacities = [
+            partner.capacity(self._share_of(name), prefers_queries=self._backlogs.get(name) == pb.ACTION_QUERY)
+            for name, partner in self.partners.items()
+        ]
         running = {(name, action) for name, action in rooms if self.partners[name].in_flight[action]}
         request = pb.ClaimPaymentsRequest(capacities=capacities, reports=self._unreported[:BATCH_MAX])
         request.claim_id = secrets.token_bytes(16)  # The call's retries share it, and only one response comes back.

@@ -76,18 +76,20 @@ class Partner:
         self._results, self._seconds = cache(metrics.results.labels), cache(metrics.seconds.labels)
         metrics.breaker_open.labels(name).set_function(lambda: self._breaker.is_open)
 
-    def capacity(self, claims_max: int) -> pb.Capacity:
+    def capacity(self, claims_max: int, *, prefers_queries: bool = False) -> pb.Capacity:
         """Return how many claims to take now. Queries have their own limit, and go on while the breaker is open.
 
         A send must start at once, because its outcome is unknown if the connector dies. Queries can wait their turn, so
-        as many more are taken as the partner has answered in the last QUERIES_AHEAD_S.
+        as many more are taken as the partner has answered in the last QUERIES_AHEAD_S. If `claims_max` is too small for
+        both, sends get most of it, unless `prefers_queries` is set.
         """
         now_s, answered = self._clock(), self._answer_times_s
         while answered and answered[0] < now_s - QUERIES_AHEAD_S:
             answered.popleft()
         queries = max(self._queries_max + len(answered) - self.in_flight[pb.ACTION_QUERY], 0)
         sends = self._breaker.sends_max(self._concurrency, now_s) - self.in_flight[pb.ACTION_SEND]
-        sends = max(min(sends, claims_max - min(queries, claims_max // 3)), 0)
+        share = claims_max * 4 // 5 if prefers_queries else claims_max // 3
+        sends = max(min(sends, claims_max - min(queries, share)), 0)
         return pb.Capacity(partner=self.name, sends_max=sends, queries_max=min(queries, claims_max - sends))
 
     async def carry_out(self, claim: pb.Claim, lease_end_s: float) -> pb.Report:

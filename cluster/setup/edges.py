@@ -100,8 +100,8 @@ def _connector_config(layout: Layout) -> dict[str, object]:
     return {
         "nodes": layout.api_addresses,
         **process_tables(layout, CONNECTOR_ROLE, CONNECTORS, callbacks=layout.connector_address),
-        "partners.africastalking": partner(
-            "africastalking", "africastalking", username="demo", api_key_file=secret_file
+        "partners.africastalking": partner(  # A busy local cluster sells over 500 top-ups a second.
+            "africastalking", "africastalking", username="demo", api_key_file=secret_file, concurrency=400
         ),
         "partners.reloadly": partner(
             "reloadly", "reloadly", auth_url=f"{url}/reloadly-auth", client_id="demo", client_secret_file=secret_file

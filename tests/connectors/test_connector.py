@@ -194,6 +194,26 @@ async def test_queries_are_claimed_ahead_but_reach_the_provider_within_their_lim
     assert partner.capacity(100).queries_max == 2
 
 
+async def test_a_backlog_of_queries_gets_most_of_a_claim_until_sends_have_one_too(rig: Rig) -> None:
+    async def claimed() -> tuple[int, int]:
+        await rig.connector.claim()
+        in_flight = rig.connector.partners["alpha"].in_flight.copy()
+        await asyncio.gather(*rig.connector.calls)
+        await rig.connector.report()
+        return in_flight[pb.ACTION_SEND], in_flight[pb.ACTION_QUERY]
+
+    for number in range(1, 41):
+        await rig.buy(AFRICAS_TALKING, number)
+        await rig.work()
+    await rig.network.advance()
+    await rig.connector.request_queries()
+    with patch.object(rig.connector, "_share_of", return_value=15):
+        assert [await claimed(), await claimed()] == [(0, 5), (0, 12)]
+        for number in range(41, 61):
+            await rig.buy(AFRICAS_TALKING, number)
+        assert [await claimed(), await claimed()] == [(3, 12), (10, 5)]
+
+
 async def test_a_busy_partner_gets_most_of_a_claim_and_starves_no_other(rig: Rig) -> None:
     await rig.buy(RELOADLY, 1)
     await rig.work()
