@@ -81,15 +81,15 @@ class Partner:
 
         A send must start at once, because its outcome is unknown if the connector dies. Queries can wait their turn, so
         as many more are taken as the partner has answered in the last QUERIES_AHEAD_S. If `claims_max` is too small for
-        both, sends get most of it, unless `prefers_queries` is set.
+        both, sends get two thirds. With `prefers_queries` they keep a fifth, so that a backlog of sends is noticed.
         """
         now_s, answered = self._clock(), self._answer_times_s
         while answered and answered[0] < now_s - QUERIES_AHEAD_S:
             answered.popleft()
         queries = max(self._queries_max + len(answered) - self.in_flight[pb.ACTION_QUERY], 0)
         sends = self._breaker.sends_max(self._concurrency, now_s) - self.in_flight[pb.ACTION_SEND]
-        share = claims_max * 4 // 5 if prefers_queries else claims_max // 3
-        sends = max(min(sends, claims_max - min(queries, share)), 0)
+        reserved = claims_max * 4 // 5 if prefers_queries else claims_max // 3
+        sends = max(min(sends, claims_max - min(queries, reserved)), 0)
         return pb.Capacity(partner=self.name, sends_max=sends, queries_max=min(queries, claims_max - sends))
 
     async def carry_out(self, claim: pb.Claim, lease_end_s: float) -> pb.Report:

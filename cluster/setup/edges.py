@@ -100,7 +100,7 @@ def _connector_config(layout: Layout) -> dict[str, object]:
     return {
         "nodes": layout.api_addresses,
         **process_tables(layout, CONNECTOR_ROLE, CONNECTORS, callbacks=layout.connector_address),
-        "partners.africastalking": partner(  # A busy local cluster sells over 500 top-ups a second.
+        "partners.africastalking": partner(  # The manual advises this concurrency for 500 payments a second.
             "africastalking", "africastalking", username="demo", api_key_file=secret_file, concurrency=400
         ),
         "partners.reloadly": partner(

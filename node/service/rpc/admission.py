@@ -249,7 +249,7 @@ class Admission:
             limit.cancel()
 
     def _enqueue(self, item: _Item, revokes: Set[int], *, may_wait: bool) -> None:
-        """Raises QueueFullError."""
+        """Queue an item, and decide whether the queue may wait for payments. Raises QueueFullError."""
         if self._queued_transfers + item.transfer_count > QUEUED_TRANSFERS_MAX:
             raise self._metrics.queue_full("transfers", "the queue of this node is full; nothing was applied")
         if self._queued_commands + len(item.commands) > QUEUED_COMMANDS_MAX:
