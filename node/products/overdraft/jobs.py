@@ -224,7 +224,7 @@ class Reminders:
         own = overdraft_of(self._view, wallet, transaction.now_ns)
         clock, debt = clock_of(own.currency), own.debt
         days = clock.day_number(transaction.now_ns) - clock.day_number(own.due_ns - 1)
-        if not debt.entries or days < REMINDER_DAYS[0]:
+        if not debt.first or days < REMINDER_DAYS[0]:
             return
         day, last = max(one for one in REMINDER_DAYS if one <= days), REMINDER.read_or_empty(self._store, wallet)
         if (last.due_ns, last.day) != (own.due_ns, day):

@@ -107,7 +107,7 @@ def _offers(view: LedgerView, ledger: int, shortfalls: Sequence[_Shortfall], now
     kinds, funds_minor = {PaymentKind[name.upper()] for name in terms.kinds}, view.history.available_minor(lender)
     control, needs_notice = view.parties.system(ledger, CONTROL), view.store.rules < ATOMIC_GROUPS
     for at, (one, own) in enumerate(zip(shortfalls, overdrafts, strict=True)):
-        draw_minor, owed, (number, price) = one.amount_minor, own.debt.owed_minor if own.debt.entries else 0, own.agreed
+        draw_minor, owed, (number, price) = one.amount_minor, own.debt.owed_minor, own.agreed
         if price is None or one.kind not in kinds or not 0 < draw_minor <= min(own.available_minor, funds_minor):
             continue
         if (owed and one.has_minor) or lender == one.payee:  # Money in a debtor's wallet is about to be repaid.
@@ -124,7 +124,7 @@ def _offers(view: LedgerView, ledger: int, shortfalls: Sequence[_Shortfall], now
             notice = OverdraftNotice(change=pb.CHANGE_DRAWN, lender=lender, fee_minor=fee_minor, due_ns=own.due_ns)
             command = notice_command(one.payment_id, notice)
         daily_minor = price.band(owed + draw_minor + fee_minor).fee_minor
-        cap_minor = price.fees_max_minor(draw_minor + (own.debt.borrowed_minor if owed else 0))
+        cap_minor = price.fees_max_minor(draw_minor + own.debt.borrowed_minor)
         transfers = pack_funding(one.payment_id, legs)
         offers[at] = Funding(
             draw_minor, fee_minor, daily_minor, cap_minor, lender, own.due_ns, number, transfers, command

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 
 import numpy as np
 from kibubu.overdraft.v1 import overdraft_pb2 as pb
 from msgspec import Struct
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from kibubu_client.country_clock import Clock, clock_of
 from kibubu_client.currencies import CURRENCIES
@@ -29,10 +29,12 @@ from node.service.payments.view import LedgerView
 from node.service.records.codecs import NUMBER_KEY, JsonRecord, versioned_json
 from node.service.records.record_type import RecordType, RecordVersion, never
 from node.storage.books.ledger_store import LedgerStore
+from node.storage.books.payments_made import Move
 
 _OWN_CODES = (TransferCode.DEBT, TransferCode.DEBT_FEE)
 TERMS_NARRATIVE, _TERMS_NUMBER = b"Terms %d", re.compile(rb"Terms (\d+)")
 ENTRIES_MAX = 400  # A debt is read on the event loop, so beyond this it grows by only a fee and a repayment a day.
+KNOWN_DEBTS_MAX = 50_000  # about 30 MB
 LOAN_BOOK_ACCOUNTS_MAX = 500
 ENTRIES_IN_PAGE = 10_000  # A page ends with the account that reaches this.
 ENTRIES_IN_TURN_MAX = 64  # Reading histories keeps the event loop from payments.
@@ -55,8 +57,61 @@ class DebtChange(Struct, frozen=True, gc=False):
     time_ns: int = 0  # when it was posted
     narrative: bytes = b""
 
+    @property
+    def is_of_draw(self) -> bool:
+        """Whether this is a draw or its access fee."""
+        return self.amount_minor > 0 and not (self.is_fee and self.reference)
 
-class Debt(Struct, frozen=True, gc=False):
+
+class DebtTotals(Struct, frozen=True, gc=False):
+    """What a debt's changes add up to. The default stands for no debt."""
+
+    first: DebtChange | None = None
+    changes: int = 0
+    owed_minor: int = 0
+    borrowed_minor: int = 0
+    fees_minor: int = 0
+    drawn_ns: int = 0  # the time of the latest draw
+
+    def after(self, entries: Sequence[DebtChange]) -> DebtTotals:
+        """Return the totals after these later changes, which come oldest first."""
+        if not entries:
+            return self
+        drawn_ns = self.drawn_ns if self.first else entries[0].time_ns
+        return DebtTotals(
+            self.first or entries[0],
+            self.changes + len(entries),
+            self.owed_minor + sum([one.amount_minor for one in entries]),
+            self.borrowed_minor + sum([one.amount_minor for one in entries if one.amount_minor > 0 and not one.is_fee]),
+            self.fees_minor + sum([one.amount_minor for one in entries if one.is_fee]),
+            next((one.time_ns for one in reversed(entries) if one.is_of_draw), drawn_ns),
+        )
+
+    @property
+    def lender(self) -> int:
+        """The account that paid the first draw, or 0 if an operator's transfer began the debt.
+
+        It is repaid even if the terms name another lender by now.
+        """
+        return self.first.reference if self.first and not self.first.is_fee else 0
+
+    @property
+    def is_full(self) -> bool:
+        return self.changes >= ENTRIES_MAX
+
+    def agreed(self, versions: TermsVersions, currency: str) -> NumberedTerms:
+        """Return the terms of the first draw. A draw of release 0.3.0 does not name them, so its time decides."""
+        if (first := self.first) is None:
+            return NumberedTerms()
+        named = _TERMS_NUMBER.match(first.narrative) if first.code == TransferCode.DEBT else None
+        found = versions.numbered(int(named[1])) if named else None
+        return found or versions.in_force(currency, first.time_ns, as_known_then=True)
+
+
+_NO_DEBT = DebtTotals()
+
+
+class Debt(DebtTotals, frozen=True, gc=False):
     """A debt, as the history of its account shows it.
 
     A debt begins with a draw and ends when the balance of the wallet's DEBT sub-account is zero again. That account is
@@ -65,53 +120,14 @@ class Debt(Struct, frozen=True, gc=False):
     approved.
     """
 
-    entries: Sequence[DebtChange]  # oldest first; empty if nothing is owed
+    entries: Sequence[DebtChange] = ()  # oldest first; empty if nothing is owed
 
-    @property
-    def owed_minor(self) -> int:
-        return sum([one.amount_minor for one in self.entries])
-
-    @property
-    def borrowed_minor(self) -> int:
-        return sum([one.amount_minor for one in self.entries if one.amount_minor > 0 and not one.is_fee])
-
-    @property
-    def fees_minor(self) -> int:
-        return sum(one.amount_minor for one in self.entries if one.is_fee)
-
-    @property
-    def lender(self) -> int:
-        """The account that paid the first draw, or 0 if an operator's transfer began the debt.
-
-        It is repaid even if the terms name another lender by now.
-        """
-        return self.entries[0].reference if self.entries and not self.entries[0].is_fee else 0
-
-    @property
-    def is_full(self) -> bool:
-        return len(self.entries) >= ENTRIES_MAX
+    @classmethod
+    def of(cls, entries: Sequence[DebtChange]) -> Debt:
+        return cls(**asdict(_NO_DEBT.after(entries)), entries=entries)
 
     def was_repaid_on(self, day: int) -> bool:
         return any(one.day == day and one.amount_minor < 0 for one in self.entries)
-
-    @property
-    def drawn_ns(self) -> int:
-        """The time of the latest draw, or 0 if nothing is owed."""
-        return self._after_latest_draw().entries[-1].time_ns if self.entries else 0
-
-    def _after_latest_draw(self) -> Debt:
-        """Return the debt as the latest draw and its access fee left it."""
-        grown = (
-            at for at, one in enumerate(self.entries) if one.amount_minor > 0 and not (one.is_fee and one.reference)
-        )
-        return Debt(self.entries[: max(grown, default=0) + 1])
-
-    def agreed(self, versions: TermsVersions, currency: str) -> NumberedTerms:
-        """Return the terms of the first draw. A draw of release 0.3.0 does not name them, so its time decides."""
-        first = self.entries[0]
-        named = _TERMS_NUMBER.match(first.narrative) if first.code == TransferCode.DEBT else None
-        found = versions.numbered(int(named[1])) if named else None
-        return found or versions.in_force(currency, first.time_ns, as_known_then=True)
 
     def fees_due(self, after_day: int, last_day: int, terms: OverdraftTerms | None) -> Iterator[DebtChange]:
         """Yield the daily fees that are still to be charged for the days after `after_day`, up to `last_day`.
@@ -123,8 +139,9 @@ class Debt(Struct, frozen=True, gc=False):
         entries, first_day = list(self.entries), self.entries[0].day
         charged_to = max((one.reference for one in entries if one.is_fee), default=0)
         for day in range(max(after_day + 1, charged_to + 1, first_day), last_day + 1):
-            at_midnight = Debt([one for one in entries if one.day <= day])
-            quoted_minor = at_midnight._after_latest_draw().owed_minor
+            at_midnight = Debt.of([one for one in entries if one.day <= day])
+            drawn = max((at for at, one in enumerate(at_midnight.entries) if one.is_of_draw), default=0)
+            quoted_minor = sum([one.amount_minor for one in at_midnight.entries[: drawn + 1]])
             band = terms.band(min(at_midnight.owed_minor, quoted_minor))
             room_minor = terms.fees_max_minor(at_midnight.borrowed_minor) - at_midnight.fees_minor
             fee_minor = min(band.fee_minor, terms.band(quoted_minor).fee_minor, room_minor)
@@ -150,27 +167,51 @@ def each_owed_minor(store: LedgerStore, debt_accounts: Int64s) -> Int64s:
 
 
 def read_debt(store: LedgerStore, debt_account: int, clock: Clock) -> Debt:
-    entries = []
-    for change, before_minor in changes_of(store, debt_account, clock):
+    entries, _ = _of_latest_debt(changes_of(store.moves(debt_account), clock))
+    return Debt.of(entries)
+
+
+def _of_latest_debt(changes: Iterable[tuple[DebtChange, int]]) -> tuple[list[DebtChange], bool]:
+    """Return the changes that belong to the open debt, oldest first, and whether no earlier change can."""
+    entries = list[DebtChange]()
+    for change, before_minor in changes:
         if not before_minor + change.amount_minor:
-            break
+            return entries[::-1], True
         entries.append(change)
         if not before_minor:
-            break
-    return Debt(entries[::-1])
+            return entries[::-1], True
+    return entries[::-1], False
 
 
-def changes_of(store: LedgerStore, debt_account: int, clock: Clock) -> Iterator[tuple[DebtChange, int]]:
-    """Yield all changes of a debt account, newest first, each with what was owed before it."""
-    for move in store.moves(debt_account):
+class KnownDebts:
+    """Remembers the totals of debts, so that a draw or a quote reads only the changes since the last one.
+
+    Get it with `view.cached(KnownDebts)`. It is safe on any thread.
+    """
+
+    def __init__(self, store: LedgerStore) -> None:
+        self._store = store
+        self._known: dict[int, tuple[int, DebtTotals]] = {}  # by account, with the reference of its newest transfer
+
+    def totals(self, debt_account: int, clock: Clock) -> DebtTotals:
+        read_to, before = self._known.get(debt_account, (0, _NO_DEBT))
+        newest = self._store.newest_move(debt_account)
+        entries, is_whole = _of_latest_debt(changes_of(self._store.moves(debt_account, newest, read_to), clock))
+        totals = (_NO_DEBT if is_whole else before).after(entries)
+        if len(self._known) >= KNOWN_DEBTS_MAX:
+            self._known.clear()
+        self._known[debt_account] = newest[1], totals
+        return totals
+
+
+def changes_of(moves: Iterable[Move], clock: Clock) -> Iterator[tuple[DebtChange, int]]:
+    """Yield the change that each move of a debt account stands for, with what was owed before it."""
+    for move in moves:
         amount_minor, code, time_ns = move.amount_minor, move.code, move.timestamp_ns
         reference = move.reference if code in _OWN_CODES else 0  # An operator's transfer may have any.
         is_fee = amount_minor > 0 and code == TransferCode.DEBT_FEE
         day = reference + 1 if is_fee and reference else clock.day_number(time_ns)
         yield DebtChange(day, amount_minor, is_fee, reference, code, time_ns, move.narrative), move.before_minor
-
-
-_NO_DEBT = Debt(())
 
 
 class Consent(JsonRecord, frozen=True, kw_only=True):
@@ -206,7 +247,7 @@ class CustomerOverdraft(Struct, frozen=True, gc=False):
     terms: OverdraftTerms | None
     lender: int
     debt_account: int
-    debt: Debt
+    debt: DebtTotals
     due_ns: int
     days_overdue: int
     has_opted_in: bool
@@ -223,7 +264,7 @@ class CustomerOverdraft(Struct, frozen=True, gc=False):
             lender_name=parties.name_of(debt.lender or self.lender), has_opted_in=self.has_opted_in,
             limit_minor=self.limit_minor, available_minor=self.available_minor, owed_minor=debt.owed_minor,
             borrowed_minor=debt.borrowed_minor, fees_minor=debt.fees_minor,
-            due_time_ns=self.due_ns if debt.entries else 0, is_overdue=self.days_overdue > 0,
+            due_time_ns=self.due_ns if debt.first else 0, is_overdue=self.days_overdue > 0,
             debt_account_number=self.debt_account, days_overdue=self.days_overdue,
             written_off_minor=self.write_off.value.amount_minor if self.write_off else 0,
             write_off_time_ns=self.write_off.timestamp_ns if self.write_off else 0,
@@ -253,11 +294,11 @@ def overdrafts_of(view: LedgerView, wallets: Int64s, now_ns: int) -> list[Custom
     ):  # fmt: skip
         has_opted_in = consent.has_opted_in and consent.lender == lender
         limit_minor = min(limit.limit_minor, terms.limit_max_minor) if terms and limit.lender == lender else 0
-        debt, due_ns, left_minor = read_debt(store, account, clock) if owes else _NO_DEBT, first_due_ns, limit_minor
-        agreed = current
-        if debt.entries:
+        debt = view.cached(KnownDebts).totals(account, clock) if owes else _NO_DEBT
+        agreed, due_ns, left_minor = current, first_due_ns, limit_minor
+        if debt.first:
             agreed = debt.agreed(versions, currency)
-            due_ns = agreed.due_ns(clock, debt.entries[0].day)
+            due_ns = agreed.due_ns(clock, debt.first.day)
             left_minor = 0 if debt.is_full or debt.lender != lender else max(limit_minor - debt.owed_minor, 0)
         if not has_opted_in or now_ns >= due_ns or (cool_down_ns and now_ns < since_ns + cool_down_ns):
             left_minor = 0
@@ -294,7 +335,7 @@ class LoanBookPage:
     async def _debts(self, account: int) -> list[Debt]:
         """Return the debts that were open at any time of the period, without their later changes."""
         debts, entries = [], list[DebtChange]()
-        for change, before_minor in changes_of(self._view.store, account, self._currency.clock):
+        for change, before_minor in changes_of(self._view.store.moves(account), self._currency.clock):
             self._entries += 1
             if not self._entries % ENTRIES_IN_TURN_MAX:
                 await asyncio.sleep(0)
@@ -303,7 +344,7 @@ class LoanBookPage:
             if change.time_ns < self._request.to_time_ns:
                 entries.append(change)
             if entries and not before_minor:
-                debts.append(Debt(entries[::-1]))
+                debts.append(Debt.of(entries[::-1]))
                 entries = []
         return debts
 

@@ -75,7 +75,7 @@ def write_off_commands(
         raise InvalidRequestError("cause: must be unrecoverable, death or fraud")
     if store.rules < ATOMIC_GROUPS:
         raise InvalidRequestError("a node still runs an older release, which has no write-offs; upgrade it first")
-    if not own.debt.entries:
+    if not own.debt.first:
         raise InvalidRequestError("account_number: this customer owes nothing")
     write_off = WriteOff(
         lender=own.debt.lender or own.lender, debt_account=own.debt_account, drawn_ns=own.debt.drawn_ns,
@@ -342,7 +342,7 @@ class OverdraftServicer(ProductServicer, overdraft_pb2_grpc.OverdraftServiceServ
             own = self._overdraft(wallet)
             if own.write_off and only_lender not in (0, own.write_off.value.lender):
                 own = replace(own, write_off=None)
-            is_in_use = own.debt.entries or own.has_opted_in or own.write_off
+            is_in_use = own.debt.first or own.has_opted_in or own.write_off
             if is_in_use and only_lender in (0, own.debt.lender or own.lender):
                 response.overdrafts.append(own.described(self._view.parties))
             await asyncio.sleep(0)  # Payments must not wait for a page of histories.

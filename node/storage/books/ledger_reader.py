@@ -44,10 +44,10 @@ from node.storage.books.payments_made import (
     Move,
     PaymentMade,
     Principal,
+    PrincipalScans,
     Step,
     moves_of,
     payments_made,
-    principals_from,
     steps_in,
 )
 from node.storage.books.personal_data import CONVERTERS, PersonalData
@@ -85,6 +85,7 @@ class LedgerReader:
     # a cache, because payments are read in log order and opening copies the commands
     _last_opened: OpenBatch | None = None
     _generations: tuple[Generation, ...]  # all generations after the first
+    _principal_scans: PrincipalScans
     _receipts: Receipts | None  # set once the log contains the receipt key
 
     @property
@@ -434,20 +435,23 @@ class LedgerReader:
     def principals_from(
         self, scans: Sequence[tuple[int, int, int]], transfers_max: int
     ) -> list[list[Principal] | None]:
-        """Do `payments_made.principals_from` for many scans, each a payer, an account and the earliest time."""
+        """Do `PrincipalScans.find` for many scans, each a payer, an account and the earliest time."""
         newest = self.applied_table([account for _, account, _ in scans])[:, Column.LAST_REFERENCE].tolist()
         with self._scanned_batches() as batches:
             return [
-                principals_from(batches, payer, account, reference, since_ns, transfers_max)
-                for (payer, account, since_ns), reference in zip(scans, newest, strict=True)
+                self._principal_scans.find(batches, *scan, reference, transfers_max)
+                for scan, reference in zip(scans, newest, strict=True)
             ]
 
-    def moves(self, account: int) -> Iterator[Move]:
-        """Yield the changes of an account's posted balance, newest first. No LMDB transaction stays open."""
-        balance_minor, reference = self.newest_move(account)
-        while reference:
+    def moves(self, account: int, newest: tuple[int, int] | None = None, after: int = 0) -> Iterator[Move]:
+        """Yield the changes of an account's posted balance, newest first. No LMDB transaction stays open.
+
+        They begin at `newest`, a result of `newest_move`, and end before the transfer with the reference `after`.
+        """
+        balance_minor, reference = newest or self.newest_move(account)
+        while reference > after:
             with self._scanned_batches() as batches:
-                moves, reference = moves_of(batches, account, reference, balance_minor)
+                moves, reference = moves_of(batches, account, reference, balance_minor, after)
             for move in moves:
                 balance_minor = move.before_minor
                 yield move

@@ -33,6 +33,7 @@ from node.storage.books.ledger_db import Checkpoint, ForeignDataError, LedgerDb
 from node.storage.books.ledger_reader import LedgerReader, UnknownReferenceError
 from node.storage.books.ledger_snapshot import DurableState
 from node.storage.books.memtable import Memtable
+from node.storage.books.payments_made import PrincipalScans
 from node.storage.books.personal_data import split_keys
 from node.storage.books.recovery import pending_items, recovered_state
 from node.storage.books.replies import StoredPayment, StoredTransfer, replies_of
@@ -164,7 +165,7 @@ class LedgerStore(LedgerReader):
         self._handles_version = 0
         self._last_checkpoint_at = self._host.monotonic()
         self._checkpoint_slots = CheckpointSlots(config.checkpoint_interval_s, config.checkpoint_turn)
-        self._history = _StoredHistory(self)
+        self._history, self._principal_scans = _StoredHistory(self), PrincipalScans()
         self.on_erasures: Callable[[Sequence[Erasure]], None] = lambda erasures: None  # called on the engine's thread
         self.personal = personal_data.PersonalData(self, config.master_keys)
         self.personal.load()

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import struct
 from bisect import bisect_right
-from collections.abc import Callable, Set
+from collections.abc import Callable, Sequence, Set
 from typing import Any, NamedTuple
 
 from msgspec import Struct
@@ -24,6 +24,7 @@ PRINCIPALS, _PENDING = frozenset({int(TransferCode.PRINCIPAL)}), int(TransferFla
 _LEG = struct.Struct("<16xQQ24x16s16xHH")  # from TRANSFER: debit_account, credit_account, group ID, code, flags
 _MOVE = struct.Struct("<16xQQq32xQ8xHH4x32s")  # from TRANSFER: accounts, amount, reference, code, flags, narrative
 _NOT_MOVED = int(TransferFlag.PENDING | TransferFlag.VOID)
+REMEMBERED_FROM, REMEMBERED_ITEMS_MAX = 4, 200_000  # transfers in a scan; about 30 MB
 MOVES_IN_SCAN_MAX = 64  # Callers on the event loop can yield only between two scans.
 _LINKS = struct.Struct("<40xQQQ")  # from OUTCOME: debit_previous, credit_previous, original
 _RECORD = struct.Struct("<QQ16xq24xIH15xB")  # from PAYMENT: id_lo, id_hi, amount_minor, first_transfer, kind, reason_2
@@ -101,20 +102,50 @@ class Principal(Struct, frozen=True, gc=False):
     amount_minor: int
 
 
-def principals_from(
-    batches: Batches, payer: int, account: int, reference: int, since_ns: int, transfers_max: int
-) -> list[Principal] | None:
-    """Return the principal legs from `payer` in an account's history, from this transfer back to `since_ns`.
+class _Scan(Struct, frozen=True, gc=False):
+    newest: int = 0  # the reference of the transfer at which it began
+    transfers: int = 0  # how many it has read
+    found: Sequence[Principal] = ()
 
-    The newest comes first. Return None if that part of the history has more than `transfers_max` transfers.
+
+class PrincipalScans:
+    """Finds one payer's principal legs in an account's history. It is safe on any thread.
+
+    History never changes, so a long scan is remembered, and the next one stops where that one began.
     """
-    found: list[Principal] = []
-    for _ in range(transfers_max + 1):
-        if not reference:
-            return found
+
+    def __init__(self) -> None:
+        self._known: dict[tuple[int, int, int, int], _Scan] = {}
+        self._items = 0  # remembered scans and their legs
+
+    def find(
+        self, batches: Batches, payer: int, account: int, since_ns: int, reference: int, transfers_max: int
+    ) -> list[Principal] | None:
+        """Return the legs from this transfer back to `since_ns`, newest first.
+
+        Return None if that part of the history has more than `transfers_max` transfers.
+        """
+        key, known = (payer, account, since_ns, transfers_max), self._known
+        if (before := known.get(key)) is None or before.newest > reference:
+            before = _Scan()
+        scan = _scan(batches, *key, reference, before)
+        if scan.transfers >= REMEMBERED_FROM:
+            self._items += len(scan.found) - len(before.found) + (key not in known)
+            known[key] = scan
+            if self._items > REMEMBERED_ITEMS_MAX:
+                self._known, self._items = {}, 0
+        return [*scan.found] if scan.transfers <= transfers_max else None
+
+
+def _scan(
+    batches: Batches, payer: int, account: int, since_ns: int, transfers_max: int, newest: int, before: _Scan
+) -> _Scan:
+    """Extend `before` to the transfer `newest`. A scan that exceeds `transfers_max` is incomplete."""
+    found, reference, transfers = list[Principal](), newest, before.transfers
+    while reference > before.newest and transfers <= transfers_max:
         batch, _, transfers_at = batches[reference >> OFFSET_BITS]
         if batch.timestamp_ns < since_ns:
-            return found
+            break
         offset = reference & _OFFSET_MASK
         debit, credit, group, code, flags = _LEG.unpack_from(batch.entry, transfers_at + offset * _LEG_BYTES)
         debit_previous, credit_previous, original = _LINKS.unpack_from(batch.outcomes.data, offset * _LINKS_BYTES)
@@ -126,8 +157,8 @@ def principals_from(
         if debit == payer and code in PRINCIPALS:
             amount_minor = _fields_at(batches, reference)[2] or (0 if flags & _NOT_MOVED else pending_minor)
             found.append(Principal(int.from_bytes(group, "little"), credit, amount_minor))
-        reference = debit_previous if debit == account else credit_previous
-    return None
+        reference, transfers = debit_previous if debit == account else credit_previous, transfers + 1
+    return _Scan(newest, transfers, [*found, *before.found] if transfers <= transfers_max else ())
 
 
 class Move(Struct, frozen=True, gc=False):
@@ -141,13 +172,14 @@ class Move(Struct, frozen=True, gc=False):
     timestamp_ns: int
 
 
-def moves_of(batches: Batches, account: int, at: int, balance_minor: int) -> tuple[list[Move], int]:
+def moves_of(batches: Batches, account: int, at: int, balance_minor: int, after: int) -> tuple[list[Move], int]:
     """Return the account's moves back from the transfer that left this balance, and the next unread transfer or 0.
 
-    The scan ends early after a move from or to a zero balance, because older ones may be archived and not needed.
+    The scan stops at the transfer `after`. It also ends early after a move from or to a zero balance, because older
+    ones may be archived and not needed.
     """
     moves: list[Move] = []
-    while at and len(moves) < MOVES_IN_SCAN_MAX:
+    while at > after and len(moves) < MOVES_IN_SCAN_MAX:
         batch, _, transfers_at = batches[at >> OFFSET_BITS]
         offset = at & _OFFSET_MASK
         fields = _MOVE.unpack_from(batch.entry, transfers_at + offset * _LEG_BYTES)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from itertools import count, product
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 from kibubu.payments.v1 import payments_pb2
@@ -16,7 +16,8 @@ from node.ledger.records import TransferFlag
 from node.ledger.statuses import PaymentKind, TransferCode
 from node.service.payments.history import payment_id_of
 from node.service.payments.stages.pricing import DEPOSITS_WALK_MAX, Deposit, earned_commissions_minor
-from node.storage.books.payments_made import Principal
+from node.storage.books import payments_made
+from node.storage.books.payments_made import Principal, PrincipalScans
 from tests.service.leader import Leader, available_minor
 from tests.service.one_node import START_NS, OneNode, raw
 
@@ -137,6 +138,12 @@ def test_scan_for_deposits_equals_the_full_history(node):
             part_minor = chance.choice([0, 60]) if end is TransferFlag.POST else 0
             transfers += pack_transfer(100 + number, 0, 0, part_minor, ledger=0, flags=end, pending_id=number, **usual)
         assert not node.write(encode_entry(START_NS + number * HOUR_NS, transfers=transfers)).replies["status"].any()
+        for payer, account, transfers_max in product(accounts, accounts, (12, 100)):
+            if chance.random() < 0.4:  # A remembered scan must give the result of a new one.
+                scans = [(payer, account, START_NS + 10 * HOUR_NS)]
+                with patch.object(store, "_principal_scans", PrincipalScans()):
+                    anew = store.principals_from(scans, transfers_max)
+                assert store.principals_from(scans, transfers_max) == anew
         if number == 20:
             store.checkpoint(wait=True)
     for payer, account, since_ns in product(accounts, accounts, (0, START_NS + 10 * HOUR_NS)):
@@ -164,6 +171,20 @@ async def test_any_order_of_deposits_and_returns(counter, seed):
             await counter.deposit(minor := chance.choice(amounts))
             staying[counter.last] = minor
         assert counter.kept_minor <= tariff.commission_minor(PaymentKind.CASH_IN, max(staying.values(), default=0))
+
+
+@pytest.mark.parametrize(("items_max", "entries"), [(payments_made.REMEMBERED_ITEMS_MAX, 1), (10, 11)])
+def test_scan_for_deposits_reads_only_new_entries_while_it_is_remembered(node, monkeypatch, items_max, entries):
+    people, store, read = node.people(), node.store, Mock(wraps=payments_made.Batches.__missing__)
+    payer, account, since_ns = people["achieng"], people["wanjiku"], store.last_timestamp_ns + HOUR_NS
+    monkeypatch.setattr(payments_made, "REMEMBERED_ITEMS_MAX", items_max)
+    monkeypatch.setattr(payments_made.Batches, "__missing__", lambda *arguments: read(*arguments))
+    for number in range(1, 12):
+        transfer = pack_transfer(900 + number, payer, account, 1, ledger=404, code=TransferCode.PRINCIPAL)
+        assert not node.write(encode_entry(since_ns + number, transfers=transfer)).replies["status"].any()
+        read.reset_mock()
+        assert len(store.principals_from([(payer, account, since_ns)], 100)[0]) == number
+    assert read.call_count in (entries, entries + (entries > 1))  # A whole scan also reads the entry before its period.
 
 
 def test_scan_for_deposits_detects_a_link_to_another_accounts_transfer(node: OneNode) -> None:

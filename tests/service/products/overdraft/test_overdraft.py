@@ -288,10 +288,10 @@ async def test_debt_in_an_unreadable_archive_stops_no_other_debt_or_payment(worl
     payments = [world.confirmed(one, 10_000) for one in (me, other)]
     lost, moves = (await world.of(me)).debt_account_number, world.bank.store.moves
 
-    def readable_moves(account: int):
+    def readable_moves(account: int, *bounds):
         if account == lost:
             raise ArchiveError("the archive is not mounted")
-        return moves(account)
+        return moves(account, *bounds)
 
     monkeypatch.setattr(world.bank.store, "moves", readable_moves)
     assert [one.status_name for one in await asyncio.gather(*map(world.make, payments))] == [SHORT, "ok"]
