@@ -24,7 +24,8 @@ PRINCIPALS, _PENDING = frozenset({int(TransferCode.PRINCIPAL)}), int(TransferFla
 _LEG = struct.Struct("<16xQQ24x16s16xHH")  # from TRANSFER: debit_account, credit_account, group ID, code, flags
 _MOVE = struct.Struct("<16xQQq32xQ8xHH4x32s")  # from TRANSFER: accounts, amount, reference, code, flags, narrative
 _NOT_MOVED = int(TransferFlag.PENDING | TransferFlag.VOID)
-REMEMBERED_FROM, REMEMBERED_ITEMS_MAX = 4, 200_000  # transfers in a scan; about 30 MB
+REMEMBERED_TRANSFERS_MIN = 4  # A shorter scan is cheap to repeat.
+REMEMBERED_ITEMS_MAX = 200_000  # scans and their legs; about 30 MB
 MOVES_IN_SCAN_MAX = 64  # Callers on the event loop can yield only between two scans.
 _LINKS = struct.Struct("<40xQQQ")  # from OUTCOME: debit_previous, credit_previous, original
 _RECORD = struct.Struct("<QQ16xq24xIH15xB")  # from PAYMENT: id_lo, id_hi, amount_minor, first_transfer, kind, reason_2
@@ -129,7 +130,7 @@ class PrincipalScans:
         if (before := known.get(key)) is None or before.newest > reference:
             before = _Scan()
         scan = _scan(batches, *key, reference, before)
-        if scan.transfers >= REMEMBERED_FROM:
+        if scan.transfers >= REMEMBERED_TRANSFERS_MIN:
             self._items += len(scan.found) - len(before.found) + (key not in known)
             known[key] = scan
             if self._items > REMEMBERED_ITEMS_MAX:

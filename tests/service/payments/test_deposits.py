@@ -173,7 +173,7 @@ async def test_any_order_of_deposits_and_returns(counter, seed):
         assert counter.kept_minor <= tariff.commission_minor(PaymentKind.CASH_IN, max(staying.values(), default=0))
 
 
-@pytest.mark.parametrize(("items_max", "entries"), [(payments_made.REMEMBERED_ITEMS_MAX, 1), (10, 11)])
+@pytest.mark.parametrize(("items_max", "entries"), [(payments_made.REMEMBERED_ITEMS_MAX, 1), (10, 12)])
 def test_scan_for_deposits_reads_only_new_entries_while_it_is_remembered(node, monkeypatch, items_max, entries):
     people, store, read = node.people(), node.store, Mock(wraps=payments_made.Batches.__missing__)
     payer, account, since_ns = people["achieng"], people["wanjiku"], store.last_timestamp_ns + HOUR_NS
@@ -184,7 +184,7 @@ def test_scan_for_deposits_reads_only_new_entries_while_it_is_remembered(node, m
         assert not node.write(encode_entry(since_ns + number, transfers=transfer)).replies["status"].any()
         read.reset_mock()
         assert len(store.principals_from([(payer, account, since_ns)], 100)[0]) == number
-    assert read.call_count in (entries, entries + (entries > 1))  # A whole scan also reads the entry before its period.
+    assert read.call_count == entries  # A whole scan also reads the entry before its period.
 
 
 def test_scan_for_deposits_detects_a_link_to_another_accounts_transfer(node: OneNode) -> None:

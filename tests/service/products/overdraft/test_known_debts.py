@@ -24,10 +24,11 @@ async def lending(tmp_path):
 async def test_totals_match_the_history_after_draws_fees_and_repayments(lending, seed):
     chance, known, borrower = random.Random(seed), records.KnownDebts(lending.bank.store), await lending.borrower(0)
     (friend,) = lending.town.parties([records.AccountKind.CUSTOMER], shillings=50_000)
-    account, firsts = (await lending.of(borrower)).debt_account_number, set()
+    account, firsts, drawn_ns = (await lending.of(borrower)).debt_account_number, set(), 0
     for step in range(60):
         if (action := chance.random()) < 0.55:
-            await lending.pay(borrower, 15_000 + 100 * step)
+            paid = await lending.pay(borrower, 15_000 + 100 * step)
+            drawn_ns = paid.timestamp_ns if paid.receipt and paid.borrowed_minor else drawn_ns
         elif action < 0.85:
             owed_minor = (await lending.of(borrower)).owed_minor
             amount_minor = chance.choice([owed_minor or 5_000, 5_000 + step])
@@ -39,6 +40,8 @@ async def test_totals_match_the_history_after_draws_fees_and_repayments(lending,
             totals, whole = known.totals(account, CLOCK), asdict(records.read_debt(lending.bank.store, account, CLOCK))
             del whole["entries"]
             assert asdict(totals) == whole
+            assert totals.owed_minor == records.owed_minor(lending.bank.store, account)
+            assert totals.drawn_ns == (drawn_ns if totals.owed_minor else 0)
             firsts.add(totals.first)
     assert len(firsts - {None}) > 1  # One debt has ended and another has begun.
 
