@@ -169,7 +169,11 @@ class Site:
             texts = [re.search(r"to=%2B(\d+)&message=(.*)", post["body"]) for post in self.posts(SMS_PORT)]
             return {(text[1], word) for text in texts for word in re.findall(r"[A-Z0-9]{10}", text[2])}
 
-        until(lambda: wanted <= sent(), "both texts of each payment")
+        try:
+            until(lambda: wanted <= sent(), "both texts of each payment")
+        except AssertionError as error:
+            error.add_note(f"of {len(wanted)}, these are missing: {sorted(wanted - sent())}")
+            raise
 
     def print_journals(self) -> None:
         for host in self.hosts:

@@ -25,6 +25,7 @@ def upgrade(site: Site) -> None:
         page.follow("Install the new release beside the old one")
         site.open_accounts()
         with site.load(dials_may_fail=True):
+            site.await_texts(site.paid())  # An old outbox forgets where to start if it restarts before it has sent.
             page.follow("Upgrade the first node")
             assert _releases(site, "node") == [_NEW, _OLD, _OLD]
             site.hand_lead_to(site.host1)  # So the old nodes apply what a new leader writes.

@@ -103,8 +103,7 @@ class Standby:
 
     async def run(self) -> None:
         """Wait for the lease and send while holding it, until cancelled."""
-        # A start of "now" means when the process started, however much later it first gets the lease.
-        self._start = 0 if self._store.cursor else await first_position(self._client, self._settings)
+        self._start = 0 if self._store.cursor else await first_position(self._client, self._store, self._settings)
         while True:
             response = await self._take()
             if response is None and self._lease.is_valid():

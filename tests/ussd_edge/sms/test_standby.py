@@ -208,6 +208,23 @@ async def test_a_new_one_sends_what_was_paid_since_its_start(books: Books, machi
     await b.has_sent(texts)
 
 
+async def test_a_new_one_that_restarts_before_its_first_lease_skips_nothing(
+    books: Books, machines: Pair, tmp_path: Path
+) -> None:
+    _, b = machines
+    await pay(books, 1)
+    await b.start()
+    texts = await pay(books, 2)
+    await b.stop()
+    b.store.close()
+    b.store = OutboxStore(tmp_path / "b.sqlite")
+    texts += await pay(books, 3)
+    await b.start()
+    assert not b.is_sending
+    books.monotonic_s += OUTBOX_LEASE_S
+    await b.has_sent(texts + await pay(books, 4))
+
+
 async def test_after_a_restore_none_tells_of_what_is_gone(books: Books, pair: Pair) -> None:
     a, b = pair
     await a.has_sent(before := await pay(books, 1))
