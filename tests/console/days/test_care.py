@@ -195,6 +195,7 @@ def test_savings_a_court_hold_and_a_stopped_standing_order(desk, town, at_desk):
 def test_by_keyboard_alone_and_in_each_language(desk, town):
     phone = town.customer("Zawadi Chebet")
     desk.log_in("care")
+    desk.until(lambda: desk.all("[autofocus]:focus"))  # The browser moves the focus only when it draws the page.
     desk.until_next_page(ActionChains(desk.browser).send_keys(phone, Keys.ENTER).perform)
     ActionChains(desk.browser).send_keys(Keys.TAB).perform()
     assert desk.browser.switch_to.active_element.text == "Skip to content"

@@ -20,6 +20,17 @@ from tests.service.street import AbortedError
 PAYMENTS, STEPS = 24, 400
 
 
+@pytest.fixture(autouse=True)
+def _without_threads(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Simulated minutes would pass while a real thread waits for a processor, so a seed would not repeat its run."""
+
+    async def to_thread(function, *arguments):
+        await asyncio.sleep(0)
+        return function(*arguments)
+
+    monkeypatch.setattr(asyncio, "to_thread", to_thread)
+
+
 class Simulation:
     def __init__(self, node: OneNode, seed: int) -> None:
         self.exchange, self.node, self.random = Exchange(node), node, random.Random(seed)
