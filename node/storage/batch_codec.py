@@ -13,7 +13,9 @@ from node.ledger.records import OUTCOME, OUTCOME_WORDS, TRANSFER_WORDS, Records
 
 _HEADER = struct.Struct("<HHIqqII32s")  # version, zero, expired, position, timestamp_ns, entry bytes, outcomes, hash
 _VERSION = 1
+_OUTCOME_BYTES = OUTCOME.itemsize
 _HASH_AT = _HEADER.size - 32
+BatchBytes = tuple[int, memoryview, memoryview]  # a batch's timestamp, entry and outcomes
 
 
 def encode_batch(batch: AppliedBatch) -> bytes:
@@ -31,19 +33,33 @@ def decode_batch(value: bytes, *, aligned: bool = True) -> AppliedBatch:
     The content is verified by the hash chain, not here. `value` may be a view of LMDB's memory, as long as its
     transaction stays open. Without `aligned`, nothing is copied, but a kernel cannot take the outcomes.
     """
-    if len(value) < _HEADER.size:
-        raise BrokenHistoryError(f"stored batch of {len(value)} bytes is shorter than its header")
-    version, zero, n_expired, position, timestamp_ns, entry_bytes, n, chain = _HEADER.unpack_from(value)
-    outcomes_at = _HEADER.size + entry_bytes
-    expired_at = outcomes_at + n * OUTCOME.itemsize
-    if version != _VERSION or zero or len(value) != expired_at + n_expired * 8:
-        raise BrokenHistoryError(f"the stored batch at position {position} has inconsistent lengths")
+    position, timestamp_ns, outcomes_at, expired_at, chain = _checked_header(value)
+    n, n_expired = (expired_at - outcomes_at) // _OUTCOME_BYTES, (len(value) - expired_at) // 8
     outcomes = np.frombuffer(value, np.int64, n * OUTCOME_WORDS, outcomes_at).reshape(n, OUTCOME_WORDS)
     if aligned and not outcomes.flags.aligned:  # the kernels need aligned words, and commands can have any length
         outcomes = outcomes.copy()
         outcomes.flags.writeable = False
     expired = struct.unpack_from(f"<{n_expired}q", value, expired_at) if n_expired else ()
     return AppliedBatch(position, timestamp_ns, value[_HEADER.size : outcomes_at], outcomes, expired, chain)
+
+
+def batch_bytes(value: bytes) -> BatchBytes:
+    """Split a stored batch without building arrays, which would cost more than reading a few of its words."""
+    _, timestamp_ns, outcomes_at, expired_at, _ = _checked_header(value)
+    view = memoryview(value)
+    return timestamp_ns, view[_HEADER.size : outcomes_at], view[outcomes_at:expired_at]
+
+
+def _checked_header(value: bytes) -> tuple[int, int, int, int, bytes]:
+    """Return the position, the timestamp, the offsets of the outcomes and of the expired transfers, and the hash."""
+    if len(value) < _HEADER.size:
+        raise BrokenHistoryError(f"stored batch of {len(value)} bytes is shorter than its header")
+    version, zero, n_expired, position, timestamp_ns, entry_bytes, n, chain = _HEADER.unpack_from(value)
+    outcomes_at = _HEADER.size + entry_bytes
+    expired_at = outcomes_at + n * _OUTCOME_BYTES
+    if version != _VERSION or zero or len(value) != expired_at + n_expired * 8:
+        raise BrokenHistoryError(f"the stored batch at position {position} has inconsistent lengths")
+    return position, timestamp_ns, outcomes_at, expired_at, chain
 
 
 def chain_hash_of(value: bytes) -> bytes:

@@ -39,7 +39,7 @@ from node.service.payments.view import LedgerView, moment_ns
 from node.service.records.codecs import NUMBER_KEY, plain_proto
 from node.service.records.record_type import RecordType
 from node.storage.books.ledger_store import StoredPayment
-from node.storage.books.payments_made import Step
+from node.storage.books.payments_made import Debit
 
 _SAVED = RecordType("saved-billers", NUMBER_KEY, plain_proto(payments_pb2.SavedBillers), author="payments")
 _VERSIONS_LOOKED_AT = 2 * SAVED_BILLERS_MAX  # More than one USSD session can write.
@@ -200,9 +200,9 @@ class HistoryCache:
     """
 
     def __init__(self) -> None:
-        self._kept: dict[ListKey, tuple[int, tuple[Step, ...]]] = {}
+        self._kept: dict[ListKey, tuple[int, tuple[Debit, ...]]] = {}
 
-    def shortened(self, key: ListKey, debits: Iterator[Step]) -> Iterator[Step]:
+    def shortened(self, key: ListKey, debits: Iterator[Debit]) -> Iterator[Debit]:
         began, found = self._kept.get(key, (0, ()))
         for debit in debits:
             if debit.reference <= began:
@@ -210,7 +210,7 @@ class HistoryCache:
                 return
             yield debit
 
-    def keep(self, key: ListKey, began: int, found: Sequence[Step]) -> None:
+    def keep(self, key: ListKey, began: int, found: Sequence[Debit]) -> None:
         if len(self._kept) >= TRAILS_MAX:
             self._kept.clear()
         if len(found) <= TRAIL_DEBITS_MAX:

@@ -38,7 +38,6 @@ import numpy as np
 from kibubu_client.country_clock import HOME, Clock
 from node.ledger.columns import COLUMN_COUNT
 from node.ledger.history import (
-    AppliedBatch,
     BrokenHistoryError,
     Document,
     Erasure,
@@ -49,7 +48,15 @@ from node.ledger.history import (
 from node.storage.archive.catalog import FOLDER, Catalog, Segment
 from node.storage.archive.copies import ImageWithArchive
 from node.storage.archive.reader import BATCHES_KEPT_MAX, ArchiveReader
-from node.storage.batch_codec import OpenBatch, decode_batch, encode_batch, open_batch, timestamp_of
+from node.storage.batch_codec import (
+    BatchBytes,
+    OpenBatch,
+    batch_bytes,
+    decode_batch,
+    encode_batch,
+    open_batch,
+    timestamp_of,
+)
 from node.storage.books import closings, documents, id_runs, personal_data, row_chunks
 from node.storage.books.documents import ArchivedDocument, Gaps, Writes
 from node.storage.books.ledger_snapshot import (
@@ -310,30 +317,27 @@ class LedgerDb:
         Raise BrokenHistoryError if no batch is stored at this position.
         """
         with self._env.begin(buffers=True, db=self._db["batches"]) as txn:
-            return take(open_batch(self._batch_in(txn, position)))
+            return take(open_batch(decode_batch(self._batch_in(txn, position), aligned=False)))
 
     @contextmanager
-    def stored_batches(self) -> Iterator[Callable[[int], AppliedBatch]]:
+    def stored_batches(self) -> Iterator[Callable[[int], BatchBytes]]:
         """Yield a function that reads batches by position within one transaction.
 
         The batches are not copied, so they must not be used after the block ends.
         """
         with self._env.begin(buffers=True, db=self._db["batches"]) as txn:
-            yield lambda position: self._batch_in(txn, position)
+            yield lambda position: batch_bytes(self._batch_in(txn, position))
 
-    def _batch_in(self, txn: Any, position: int) -> AppliedBatch:
+    def _batch_in(self, txn: Any, position: int) -> Any:
         value = self._stored_batch(txn, position)
         if value is None:
             raise BrokenHistoryError(f"no batch is stored at {position}, although a reference points to it")
-        return decode_batch(value, aligned=False)
+        return value
 
     def timestamp_at(self, position: int) -> int:
         """Return the timestamp of a stored batch. Raise BrokenHistoryError if the batch is missing."""
         with self._env.begin(buffers=True, db=self._db["batches"]) as txn:
-            value = self._stored_batch(txn, position)
-            if value is None:
-                raise BrokenHistoryError(f"no batch is stored at {position}, though it was applied")
-            return timestamp_of(value)
+            return timestamp_of(self._batch_in(txn, position))
 
     def _stored_batch(self, txn: Any, position: int) -> Any:
         """Return a stored batch from LMDB or the archive, or None.

@@ -34,21 +34,21 @@ from node.ledger.state import LedgerState
 from node.ledger.statuses import PaymentStatus
 from node.payments import receipts
 from node.payments.receipts import POSITIONS, ParsedReceipt, Receipts
-from node.storage.batch_codec import OpenBatch, chain_hash_of, decode_batch, first_seen_in, open_batch
+from node.storage.batch_codec import BatchBytes, OpenBatch, chain_hash_of, decode_batch, first_seen_in, open_batch
 from node.storage.books.ledger_db import LedgerDb
 from node.storage.books.long_readers import GrowthGuard
 from node.storage.books.memtable import Memtable, id_key, id_words
 from node.storage.books.payments_made import (
     PRINCIPALS,
     Batches,
+    Debit,
     Move,
     PaymentMade,
     Principal,
     PrincipalScans,
-    Step,
+    debits_of,
     moves_of,
     payments_made,
-    steps_in,
 )
 from node.storage.books.personal_data import CONVERTERS, PersonalData
 from node.storage.books.replies import StoredPayment, StoredTransfer, is_applied, stored_payment, stored_transfer
@@ -410,13 +410,17 @@ class LedgerReader:
             yield stored
             reference = self._previous(stored, account_number)
 
-    def debits(self, account_number: int, reference: int, count: int) -> Iterator[Step]:
-        """Yield the account's outgoing transfers among the `count` transfers from `reference` backwards."""
+    def debits(self, account_number: int, reference: int, count: int) -> Iterator[Debit]:
+        """Yield the account's outgoing transfers among the `count` transfers from `reference` backwards.
+
+        Many callers stop early, so the first scan is short, and each scan ends at an archived entry.
+        """
+        read = 0
         while reference and count > 0:
-            steps = self._copied(reference, partial(steps_in, account_number, count))
-            yield from (step for step in steps if step.payee)
-            reference = steps[-1].previous if steps else self._previous(self.transfer_at(reference), account_number)
-            count -= len(steps) or 1
+            with self._scanned_batches(archived_max=1) as batches:
+                debits, reference, read = debits_of(batches, account_number, reference, min(2 * read + 6, count))
+            yield from debits
+            count -= read
 
     def payments_made(
         self, accounts: Sequence[int], references: Sequence[int], transfers_max: int, codes: Set[int] = PRINCIPALS,
@@ -461,10 +465,10 @@ class LedgerReader:
         memtables = self._memtables()  # read first: their batches are on disk before they are dropped
         with self._db.stored_batches() as stored:
 
-            def read(position: int) -> AppliedBatch:
+            def read(position: int) -> BatchBytes:
                 for memtable in memtables:
                     if (batch := memtable.batches.get(position)) is not None:
-                        return batch
+                        return batch.timestamp_ns, memoryview(batch.entry), batch.outcomes.data
                 return stored(position)
 
             yield Batches(read, self._db.archived_position, archived_max)

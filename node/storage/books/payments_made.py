@@ -1,4 +1,4 @@
-"""Scans an account's history for payments, deposits and moves, several times faster than reading each transfer.
+"""Scans an account's history for debits, payments and moves, several times faster than reading each transfer.
 
 Every USSD dial does this, so it reads single words from stored batches instead of decoding whole records.
 """
@@ -8,16 +8,15 @@ from __future__ import annotations
 import struct
 from bisect import bisect_right
 from collections.abc import Callable, Sequence, Set
-from typing import Any, NamedTuple
+from typing import Any
 
 from msgspec import Struct
 
 from node.ledger.entry import HEADER
-from node.ledger.history import AppliedBatch, BrokenHistoryError
-from node.ledger.layout import O_CREDIT_PREVIOUS, O_DEBIT_PREVIOUS
-from node.ledger.records import OFFSET_BITS, OUTCOME, PAYMENT, TRANSFER, TransferFlag, reference_of
+from node.ledger.history import BrokenHistoryError
+from node.ledger.records import OFFSET_BITS, OUTCOME, PAYMENT, TRANSFER, TransferFlag
 from node.ledger.statuses import TransferCode
-from node.storage.batch_codec import OpenBatch
+from node.storage.batch_codec import BatchBytes
 
 _OFFSET_MASK = (1 << OFFSET_BITS) - 1
 PRINCIPALS, _PENDING = frozenset({int(TransferCode.PRINCIPAL)}), int(TransferFlag.PENDING)
@@ -44,21 +43,29 @@ class PaymentMade(Struct, frozen=True, gc=False):
     reason_2: int
 
 
-class Batches(dict[int, tuple[AppliedBatch, int, int]]):
-    """A cache of batches by position, each with the byte offsets of its payments and its transfers.
+class _Batch(Struct, frozen=True, gc=False):
+    timestamp_ns: int
+    payments: memoryview
+    transfers: memoryview
+    outcomes: memoryview
+
+
+class Batches(dict[int, _Batch]):
+    """A cache of batches by position.
 
     Positions up to `archived_position` are slow to read, so they count against `archived_left`.
     """
 
-    def __init__(self, read: Callable[[int], AppliedBatch], archived_position: int, archived_max: float) -> None:
+    def __init__(self, read: Callable[[int], BatchBytes], archived_position: int, archived_max: float) -> None:
         self._read, self._archived_position, self.archived_left = read, archived_position, archived_max
 
-    def __missing__(self, position: int) -> tuple[AppliedBatch, int, int]:
-        batch = self._read(position)
+    def __missing__(self, position: int) -> _Batch:
+        timestamp_ns, entry, outcomes = self._read(position)
         self.archived_left -= position <= self._archived_position
-        commands_bytes, payments = HEADER.unpack_from(batch.entry)[4:6]
+        commands_bytes, payments = HEADER.unpack_from(entry)[4:6]
         payments_at = HEADER.size + commands_bytes
-        found = self[position] = batch, payments_at, payments_at + payments * _RECORD_BYTES
+        transfers_at = payments_at + payments * _RECORD_BYTES
+        found = self[position] = _Batch(timestamp_ns, entry[payments_at:transfers_at], entry[transfers_at:], outcomes)
         return found
 
 
@@ -70,14 +77,13 @@ def payments_made(
     for _ in range(transfers_max):
         if not reference or batches.archived_left <= 0:
             break
-        batch, payments_at, transfers_at = batches[reference >> OFFSET_BITS]
-        offset, outcomes = reference & _OFFSET_MASK, batch.outcomes
-        debit, credit, group, code, flags = _LEG.unpack_from(batch.entry, transfers_at + offset * _LEG_BYTES)
-        debit_previous, credit_previous, original = _LINKS.unpack_from(outcomes.data, offset * _LINKS_BYTES)
+        batch, offset = batches[reference >> OFFSET_BITS], reference & _OFFSET_MASK
+        debit, credit, group, code, flags = _LEG.unpack_from(batch.transfers, offset * _LEG_BYTES)
+        debit_previous, credit_previous, original = _LINKS.unpack_from(batch.outcomes, offset * _LINKS_BYTES)
         if not debit:  # a post or void takes its accounts from the pending transfer
             debit = _fields_at(batches, original)[0]
         elif debit == account and code in codes:
-            record = _record(memoryview(batch.entry)[payments_at:transfers_at], group, offset)
+            record = _record(batch.payments, group, offset)
             if record is not None:
                 low, high, amount_minor, _, kind, reason = record
                 was_reserved = bool(flags & _PENDING)
@@ -144,12 +150,11 @@ def _scan(
     """Extend `before` to the transfer `newest`. A scan that exceeds `transfers_max` is incomplete."""
     found, reference, transfers = list[Principal](), newest, before.transfers
     while reference > before.newest and transfers <= transfers_max:
-        batch, _, transfers_at = batches[reference >> OFFSET_BITS]
+        batch, offset = batches[reference >> OFFSET_BITS], reference & _OFFSET_MASK
         if batch.timestamp_ns < since_ns:
             break
-        offset = reference & _OFFSET_MASK
-        debit, credit, group, code, flags = _LEG.unpack_from(batch.entry, transfers_at + offset * _LEG_BYTES)
-        debit_previous, credit_previous, original = _LINKS.unpack_from(batch.outcomes.data, offset * _LINKS_BYTES)
+        debit, credit, group, code, flags = _LEG.unpack_from(batch.transfers, offset * _LEG_BYTES)
+        debit_previous, credit_previous, original = _LINKS.unpack_from(batch.outcomes, offset * _LINKS_BYTES)
         pending_minor = 0
         if original:  # A post or void may omit the accounts and the amount of its pending transfer.
             debit, credit, pending_minor, *_ = _fields_at(batches, original)
@@ -181,11 +186,10 @@ def moves_of(batches: Batches, account: int, at: int, balance_minor: int, after:
     """
     moves: list[Move] = []
     while at > after and len(moves) < MOVES_IN_SCAN_MAX:
-        batch, _, transfers_at = batches[at >> OFFSET_BITS]
-        offset = at & _OFFSET_MASK
-        fields = _MOVE.unpack_from(batch.entry, transfers_at + offset * _LEG_BYTES)
+        batch, offset = batches[at >> OFFSET_BITS], at & _OFFSET_MASK
+        fields = _MOVE.unpack_from(batch.transfers, offset * _LEG_BYTES)
         debit, credit, amount_minor, reference, code, flags, narrative = fields
-        debit_previous, credit_previous, original = _LINKS.unpack_from(batch.outcomes.data, offset * _LINKS_BYTES)
+        debit_previous, credit_previous, original = _LINKS.unpack_from(batch.outcomes, offset * _LINKS_BYTES)
         if original:  # A post or void may omit the accounts and the amount of its pending transfer.
             debit, credit, pending_minor, *_ = _fields_at(batches, original)
             amount_minor = amount_minor or pending_minor
@@ -202,8 +206,7 @@ def moves_of(batches: Batches, account: int, at: int, balance_minor: int, after:
 
 def _fields_at(batches: Batches, reference: int) -> tuple[Any, ...]:
     """Return a transfer's `_MOVE` fields, which begin with its debit account."""
-    batch, _, transfers_at = batches[reference >> OFFSET_BITS]
-    return _MOVE.unpack_from(batch.entry, transfers_at + (reference & _OFFSET_MASK) * _LEG_BYTES)
+    return _MOVE.unpack_from(batches[reference >> OFFSET_BITS].transfers, (reference & _OFFSET_MASK) * _LEG_BYTES)
 
 
 def _record(section: memoryview, payment_id: bytes, first_transfer: int) -> tuple[int, ...] | None:
@@ -218,29 +221,25 @@ def _record(section: memoryview, payment_id: bytes, first_transfer: int) -> tupl
     return None
 
 
-class Step(NamedTuple):
-    """One transfer of an account's history."""
-
+class Debit(Struct, frozen=True, gc=False):
     reference: int
-    payee: int  # 0 for an incoming transfer
+    payee: int
     code: int
-    previous: int  # the reference of the account's previous transfer
 
 
-def steps_in(account: int, count_max: int, opened: OpenBatch, offset: int) -> list[Step]:
-    """Return the account's transfers from `offset` backwards within one batch.
+def debits_of(batches: Batches, account: int, reference: int, transfers_max: int) -> tuple[list[Debit], int, int]:
+    """Return the account's outgoing transfers from this one back, the next unread transfer or 0, and how many it read.
 
-    A batch is opened once for all of its legs, and only a few words of each leg are read. The scan stops at a transfer
-    that does not name its accounts, as a post or void may not.
+    A post or void that does not name its accounts is left out.
     """
-    transfers, outcomes, position = opened.entry.transfers, opened.batch.outcomes, opened.batch.position
-    debits, credits_, codes = transfers["debit_account"], transfers["credit_account"], transfers["code"]
-    steps: list[Step] = []
-    while len(steps) < count_max and (debit := debits.item(offset)):
-        previous = outcomes.item(offset, O_DEBIT_PREVIOUS if debit == account else O_CREDIT_PREVIOUS)
-        payee = credits_.item(offset) if debit == account else 0
-        steps.append(Step(reference_of(position, offset), payee, codes.item(offset), previous))
-        at, offset = divmod(previous, 1 << OFFSET_BITS)
-        if at != position:
-            break
-    return steps
+    debits, read = [], 0
+    while reference and read < transfers_max and batches.archived_left > 0:
+        batch, offset = batches[reference >> OFFSET_BITS], reference & _OFFSET_MASK
+        debit, credit, _, code, _ = _LEG.unpack_from(batch.transfers, offset * _LEG_BYTES)
+        debit_previous, credit_previous, original = _LINKS.unpack_from(batch.outcomes, offset * _LINKS_BYTES)
+        if not debit:
+            debit = _fields_at(batches, original)[0]
+        elif debit == account and credit:
+            debits.append(Debit(reference, credit, code))
+        reference, read = debit_previous if debit == account else credit_previous, read + 1
+    return debits, reference, read

@@ -1,11 +1,12 @@
-"""The scan of an account's moves agrees with a plain list, in memory and on disk."""
+"""The scans of an account's moves and debits agree with plain lists, in memory and on disk."""
 
 import random
 
 import pytest
 
 from node.ledger.layout import PENDING, POST, VOID
-from node.storage.books.payments_made import MOVES_IN_SCAN_MAX, Batches
+from node.ledger.records import OFFSET_BITS, reference_of
+from node.storage.books.payments_made import MOVES_IN_SCAN_MAX, Batches, Debit
 from tests.ledger.building import commands_entry, create, transfer, transfers_entry
 from tests.storage.stores import open_store, write
 
@@ -32,6 +33,30 @@ def test_moves_are_the_posted_amounts_with_their_balances(tmp_path, opening_mino
         if number == 2 * MOVES_IN_SCAN_MAX:
             store.checkpoint(wait=True)
     assert [(one.amount_minor, one.before_minor) for one in store.moves(2)] == expected[::-1]
+    store.close()
+
+
+def test_debits_are_the_outgoing_transfers_of_a_window(tmp_path):
+    store, chance = open_store(tmp_path), random.Random(2)
+    write(store, commands_entry([create(), create(), create()]))
+    for number in range(1, 150, 3):
+        debit, credit = chance.sample([1, 2, 3], 2)
+        reserve = transfer(number, debit, credit, 2, flags=PENDING)
+        end = transfer(number + 1, *chance.choice([(0, 0), (debit, credit)]), flags=POST, pending_id=number)
+        write(store, transfers_entry([reserve, transfer(number + 2, debit, credit, 1)]))
+        assert not write(store, transfers_entry([end])).replies["status"].any()
+        if number == 100:
+            store.checkpoint(wait=True)
+    newest = store.newest_move(2)[1]
+    history = [reference_of(one.position, one.offset) for one in store.history(2, newest)]
+    logged = [store.from_entry(at >> OFFSET_BITS, lambda one: one.entry.transfers.copy()) for at in history]
+    rows = [(at, some[at % (1 << OFFSET_BITS)]) for at, some in zip(history, logged, strict=True)]
+    for count in range(len(history) + 2):
+        expected = [
+            Debit(at, row["credit_account"], row["code"]) for at, row in rows[:count] if row["debit_account"] == 2
+        ]
+        assert list(store.debits(2, newest, count)) == expected
+    assert len(expected) > 30
     store.close()
 
 

@@ -4,9 +4,9 @@ import pytest
 
 from node.service.limits import TRAIL_DEBITS_MAX, TRAILS_MAX
 from node.service.payments.recent_payees import HistoryCache
-from node.storage.books.payments_made import Step
+from node.storage.books.payments_made import Debit
 
-NEW, OLD, FOUND = (Step(reference, 7, 2, 0) for reference in (30, 20, 10))
+NEW, OLD, FOUND = (Debit(reference, 7, 2) for reference in (30, 20, 10))
 
 
 @pytest.mark.parametrize(
