@@ -40,11 +40,10 @@ class OutboxSettings:
     texts_per_second_max: float = math.inf  # for all shards together
 
 
-async def first_position(client: Client, store: OutboxStore, settings: OutboxSettings) -> int:
-    """Return where a store without a cursor starts. "Now" is its first start, even if it could not send then."""
+async def first_position(client: Client, settings: OutboxSettings) -> int:
     if settings.from_ns:
         return await place_at(client, settings.from_ns)
-    return 1 if settings.from_beginning else store.remember_start(await end_of_the_log(client))
+    return 1 if settings.from_beginning else await end_of_the_log(client)
 
 
 class Outbox:
@@ -159,7 +158,7 @@ class Outbox:
         return self._cluster_clock.now_ns - self._age_ns_max - limits.TOO_OLD_KEPT_S * _SECOND_NS
 
     async def _first_place(self) -> tuple[int, int]:
-        place = await first_position(self._client, self._store, self._settings)
+        place = await first_position(self._client, self._settings)
         self._store.append(place, 0, [])
         return place, 0
 

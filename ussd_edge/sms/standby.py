@@ -103,7 +103,11 @@ class Standby:
 
     async def run(self) -> None:
         """Wait for the lease and send while holding it, until cancelled."""
-        self._start = 0 if self._store.cursor else await first_position(self._client, self._store, self._settings)
+        if self._store.cursor is None:
+            self._start = await first_position(self._client, self._settings)
+            if not (self._settings.from_ns or self._settings.from_beginning):
+                # "Now" is when this outbox first ran, however many restarts precede its first lease.
+                self._start = self._store.remember_start(self._start)
         while True:
             response = await self._take()
             if response is None and self._lease.is_valid():

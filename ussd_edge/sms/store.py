@@ -84,14 +84,13 @@ class OutboxStore:
 
     @property
     def cursor(self) -> tuple[int, int] | None:
-        """The (position, offset) at which reading continues, or None before the first start."""
+        """The (position, offset) at which reading continues, or None if reading has not begun."""
         row = self._db.execute("SELECT position, offset FROM cursor").fetchone()
         return (row[0], row[1]) if row else None
 
     def remember_start(self, position: int) -> int:
-        """Return the lowest position that this file was ever given as its start."""
+        """Store the position at which to start, unless the file has one already. Return the stored one."""
         self._db.execute("INSERT OR IGNORE INTO start VALUES (1, ?)", (position,))
-        self._db.execute("UPDATE start SET position = min(position, ?)", (position,))
         return int(self._db.execute("SELECT position FROM start").fetchone()[0])
 
     def append(self, position: int, offset: int, texts: Sequence[Sms]) -> None:
