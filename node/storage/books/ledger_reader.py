@@ -413,12 +413,13 @@ class LedgerReader:
     def debits(self, account_number: int, reference: int, count: int) -> Iterator[Debit]:
         """Yield the account's outgoing transfers among the `count` transfers from `reference` backwards.
 
-        Many callers stop early, so the first scan is short, and each scan ends at an archived entry.
+        Many callers stop early, so the first scan is short, and no archived entry is read in advance.
         """
         read = 0
         while reference and count > 0:
-            with self._scanned_batches(archived_max=1) as batches:
-                debits, reference, read = debits_of(batches, account_number, reference, min(2 * read + 6, count))
+            bounds = min(2 * read + 6, count), min(reference >> OFFSET_BITS, self._db.archived_position + 1)
+            with self._scanned_batches() as batches:
+                debits, reference, read = debits_of(batches, account_number, reference, *bounds)
             yield from debits
             count -= read
 

@@ -227,19 +227,23 @@ class Debit(Struct, frozen=True, gc=False):
     code: int
 
 
-def debits_of(batches: Batches, account: int, reference: int, transfers_max: int) -> tuple[list[Debit], int, int]:
+def debits_of(
+    batches: Batches, account: int, reference: int, transfers_max: int, position_min: int
+) -> tuple[list[Debit], int, int]:
     """Return the account's outgoing transfers from this one back, the next unread transfer or 0, and how many it read.
 
-    A post or void that does not name its accounts is left out.
+    It reads no entry before `position_min`. A post or void that does not name its accounts is left out.
     """
     debits, read = [], 0
-    while reference and read < transfers_max and batches.archived_left > 0:
+    while reference >> OFFSET_BITS >= position_min and read < transfers_max:
         batch, offset = batches[reference >> OFFSET_BITS], reference & _OFFSET_MASK
         debit, credit, _, code, _ = _LEG.unpack_from(batch.transfers, offset * _LEG_BYTES)
         debit_previous, credit_previous, original = _LINKS.unpack_from(batch.outcomes, offset * _LINKS_BYTES)
-        if not debit:
-            debit = _fields_at(batches, original)[0]
-        elif debit == account and credit:
+        if not (debit and credit):
+            debit, credit, *_ = _fields_at(batches, original)
+        elif debit == account:
             debits.append(Debit(reference, credit, code))
+        if debit != account != credit:
+            raise BrokenHistoryError(f"the history of account {account} leads to another account's transfer")
         reference, read = debit_previous if debit == account else credit_previous, read + 1
     return debits, reference, read

@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from node.ledger.history import BrokenHistoryError
 from node.ledger.layout import PENDING, POST, VOID
 from node.ledger.records import OFFSET_BITS, reference_of
 from node.storage.books.payments_made import MOVES_IN_SCAN_MAX, Batches, Debit
@@ -42,8 +43,9 @@ def test_debits_are_the_outgoing_transfers_of_a_window(tmp_path):
     for number in range(1, 150, 3):
         debit, credit = chance.sample([1, 2, 3], 2)
         reserve = transfer(number, debit, credit, 2, flags=PENDING)
-        end = transfer(number + 1, *chance.choice([(0, 0), (debit, credit)]), flags=POST, pending_id=number)
-        write(store, transfers_entry([reserve, transfer(number + 2, debit, credit, 1)]))
+        named, flags = chance.choice([(0, 0), (debit, credit)]), chance.choice([POST, VOID])
+        end = transfer(number + 1, *named, flags=flags, pending_id=number)
+        write(store, transfers_entry([reserve, transfer(number + 2, debit, credit, 1, code=number)]))
         assert not write(store, transfers_entry([end])).replies["status"].any()
         if number == 100:
             store.checkpoint(wait=True)
@@ -57,6 +59,25 @@ def test_debits_are_the_outgoing_transfers_of_a_window(tmp_path):
         ]
         assert list(store.debits(2, newest, count)) == expected
     assert len(expected) > 30
+    store.close()
+
+
+def test_no_archived_debit_is_read_in_advance(tmp_path, monkeypatch):
+    store, read, load = open_store(tmp_path), [], Batches.__missing__
+    write(store, commands_entry([create(), create()]))
+    positions = [write(store, transfers_entry([transfer(number, 1, 2, 5)])).position for number in range(1, 6)]
+    monkeypatch.setattr(store.database, "archived_position", positions[2])
+    monkeypatch.setattr(Batches, "__missing__", lambda batches, at: read.append(at) or load(batches, at))
+    assert [len(read) for _ in store.debits(1, store.newest_move(1)[1], 100)] == [2, 2, 3, 4, 5]
+    store.close()
+
+
+def test_debits_refuse_the_history_of_another_account(tmp_path):
+    store = open_store(tmp_path)
+    write(store, commands_entry([create(), create(), create()]))
+    write(store, transfers_entry([transfer(1, 1, 2, 5)]))
+    with pytest.raises(BrokenHistoryError, match="account 3"):
+        next(store.debits(3, store.newest_move(1)[1], 100))
     store.close()
 
 

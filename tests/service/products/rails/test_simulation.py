@@ -24,9 +24,9 @@ PAYMENTS, STEPS = 24, 400
 def _without_threads(monkeypatch: pytest.MonkeyPatch) -> None:
     """Simulated minutes would pass while a real thread waits for a processor, so a seed would not repeat its run."""
 
-    async def to_thread(function, *arguments):
+    async def to_thread(function, *arguments, **named):
         await asyncio.sleep(0)
-        return function(*arguments)
+        return function(*arguments, **named)
 
     monkeypatch.setattr(asyncio, "to_thread", to_thread)
 
