@@ -31,9 +31,16 @@ OWN_MOVES = frozenset({
     payments.PAYMENT_KIND_SAVE, payments.PAYMENT_KIND_WITHDRAW_SAVINGS,
     payments.PAYMENT_KIND_LOCK_SAVINGS, payments.PAYMENT_KIND_OVERDRAFT_REPAYMENT,
 })  # fmt: skip
+entries_in, deposits_in = msgspec.msgpack.Decoder(list[Entry]).decode, msgspec.msgpack.Decoder(list[Deposit]).decode
+
+
+def encoded(entries: list[Entry] | list[Deposit]) -> msgspec.Raw:
+    return msgspec.Raw(msgspec.msgpack.encode(entries))
 
 
 class Activity(msgspec.Struct, array_like=True, gc=False):
+    """The longest lists stay encoded, because only cash payments read them."""
+
     # --- the account ---
     kind: int = 0  # an AccountKind, or 0 for an account of the operator
     ledger: int = 0
@@ -54,23 +61,26 @@ class Activity(msgspec.Struct, array_like=True, gc=False):
     near_limit_out: list[Entry] = []
     received: list[Entry] = []
     sent: list[Entry] = []
-    cash_in: list[Entry] = []  # of the current day
-    cash_out: list[Entry] = []
+    cash_in: msgspec.Raw = encoded([])  # the entries of the current day
+    cash_out: msgspec.Raw = encoded([])
     cash_reported: list[int] = []  # the places in those two lists that an alert has named
     deposits: list[Deposit] = []  # for a person, those whose money they hold
-    returned: list[Deposit] = []  # for an agent, those that were withdrawn again; the other party paid the cash out
+    # For an agent, the deposits that were withdrawn again. The other party paid the cash out.
+    returned: msgspec.Raw = encoded([])
     deposits_by_day: dict[int, int] = {}  # how many an agent has made
 
     def forget_from(self, place: int) -> None:
         """Remove the payments that a restore has lost, and have the account looked up again."""
         self.looked_up_s = 0
+        cash_in, cash_out, returned = entries_in(self.cash_in), entries_in(self.cash_out), deposits_in(self.returned)
         for entries in (
             self.since_waking, self.held, self.near_limit_in, self.near_limit_out, self.received, self.sent,
-            self.cash_in, self.cash_out,
+            cash_in, cash_out,
         ):  # fmt: skip
             entries[:] = [one for one in entries if one[PLACE] < place]
-        for deposits in (self.deposits, self.returned):
+        for deposits in (self.deposits, returned):
             deposits[:] = [one for one in deposits if max((one[3], *one[5])) < place]
+        self.cash_in, self.cash_out, self.returned = encoded(cash_in), encoded(cash_out), encoded(returned)
         self.cash_reported = [one for one in self.cash_reported if one < place]
 
 

@@ -10,6 +10,8 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
+from msgspec import Raw
+
 from console.compliance.cases.alerts import MONITORING, THRESHOLD, Alert
 from console.compliance.monitoring.activity import (
     AMOUNT,
@@ -23,6 +25,9 @@ from console.compliance.monitoring.activity import (
     Deposit,
     Entry,
     Movement,
+    deposits_in,
+    encoded,
+    entries_in,
     expire,
     remember,
     take_back,
@@ -120,13 +125,13 @@ class Rules:
             self._many_senders(payee, receiver, got)
         if movement.kind == _CASH_IN:
             self._structuring(payer, sender, sender.near_limit_out, paid, payee.limit_minor)
-            self._large_cash(payee, receiver, receiver.cash_in, got)
+            receiver.cash_in = self._large_cash(payee, receiver, receiver.cash_in, receiver.cash_out, got)
             self._follow_deposit(payer, payee.owner, receiver, got)
         elif payee.kind == _AGENT and (payer.kind not in (0, _AGENT) or movement.kind == _REDEEM_VOUCHER):
             # The agent pays out cash. Float from a bank or from another agent is not a withdrawal.
             self._structuring(payee, receiver, receiver.near_limit_in, got, payer.limit_minor)
             if payer.kind:
-                self._large_cash(payer, sender, sender.cash_out, paid)
+                sender.cash_out = self._large_cash(payer, sender, sender.cash_out, sender.cash_in, paid)
                 self._commission_ring(payee.owner, self._carried(payer, sender, paid))
             elif got[AMOUNT] >= self._thresholds(payee).large_cash_total_minor:
                 self._alert(LARGE_CASH, payee, payee.owner, [got])  # the person who took the cash has no account
@@ -229,18 +234,22 @@ class Rules:
             self._alert(DORMANT, line, line.owner, line.since_waking, idle_days=line.idle_days)
         line.woke_s, line.idle_days, line.since_waking = 0, 0, []
 
-    def _large_cash(self, line: Activity, person: Activity, entries: list[Entry], entry: Entry) -> None:
-        """Report a day's deposits, or its withdrawals, once they reach the threshold. Each is named in one alert."""
-        day = self._day(line.ledger)
+    def _large_cash(self, line: Activity, person: Activity, cash: Raw, opposite: Raw, entry: Entry) -> Raw:
+        """Report a day's deposits, or its withdrawals, once they reach the threshold. Each is named in one alert.
+
+        Return `cash` with the entry added. `opposite` is the person's cash in the other direction.
+        """
+        day, entries = self._day(line.ledger), entries_in(cash)
         remember(entries, entry, day.start_s, CASH_ENTRIES_MAX)
         if person.cash_reported:
-            kept = {one[PLACE] for one in (*person.cash_in, *person.cash_out)}
+            kept = {one[PLACE] for one in (*entries, *entries_in(opposite))}
             person.cash_reported = [place for place in person.cash_reported if place in kept]
         if (day_minor := total_minor(entries)) >= day.thresholds.large_cash_total_minor:
             reported = set(person.cash_reported)
             new = [one for one in entries if one[PLACE] not in reported] or [entry]
             person.cash_reported += [one[PLACE] for one in new]
             self._alert(LARGE_CASH, line, line.owner, new, day_total_minor=day_minor)
+        return encoded(entries)
 
     def _follow_deposit(self, agent: Activity, owner: int, person: Activity, entry: Entry) -> None:
         day = self._day(agent.ledger)
@@ -268,22 +277,21 @@ class Rules:
 
     def _commission_ring(self, paying_agent: int, withdrawn: list[Deposit]) -> None:
         """Look for an agent whose deposits to the same people keep coming back as withdrawals, at any agent."""
-        for _, amount_minor, number, place, owner, later_places in withdrawn:
-            self._activity_of(number).returned.append(
-                (self._now_s, amount_minor, paying_agent, place, owner, later_places)
-            )
         for number in dict.fromkeys(one[2] for one in withdrawn):
             agent = self._activity_of(number)
             t = self._thresholds(agent)
             since_s = self._now_s - t.commission_ring_days * DAY_S
-            expire(agent.returned, since_s)
-            del agent.returned[:-RETURNED_MAX]
-            if len(agent.returned) < t.commission_ring_deposits:
+            returned = deposits_in(agent.returned)
+            returned += [(self._now_s, one[1], paying_agent, *one[3:]) for one in withdrawn if one[2] == number]
+            expire(returned, since_s)
+            del returned[:-RETURNED_MAX]
+            agent.returned = encoded(returned)
+            if len(returned) < t.commission_ring_deposits:
                 continue
-            rounds = Counter(one[4] for one in agent.returned)
-            ring = [one for one in agent.returned if rounds[one[4]] >= t.commission_ring_repeats]
+            rounds = Counter(one[4] for one in returned)
+            ring = [one for one in returned if rounds[one[4]] >= t.commission_ring_repeats]
             # If the list is full, it covers fewer days than the rule's period.
-            first_s = agent.returned[0][0] if len(agent.returned) == RETURNED_MAX else since_s
+            first_s = returned[0][0] if len(returned) == RETURNED_MAX else since_s
             made = sum(count for start_s, count in agent.deposits_by_day.items() if start_s + DAY_S > first_s)
             is_reached = len(ring) >= t.commission_ring_deposits and len(ring) * 100 >= made * t.commission_ring_percent
             if is_reached and self._may_alert(COMMISSION_RING, agent, since_s):

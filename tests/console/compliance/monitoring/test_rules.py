@@ -212,6 +212,31 @@ def test_large_cash_names_each_payment_of_the_local_day_exactly_once():
     ]  # fmt: skip
 
 
+def test_cash_in_one_direction_does_not_make_the_other_be_reported_again():
+    market = Market(large_cash_total_minor=1_000)
+    who = market.open()
+    places = [move(who, 1_000) for move in (market.deposit, market.withdraw) * 2]
+    assert [one.places for one in market.alerts] == [(place,) for place in places]
+
+
+def test_cash_that_a_restore_has_lost_counts_for_no_rule():
+    market = Market(large_cash_total_minor=600, **RING)
+    who = market.open()
+
+    def go_round(times):
+        return [move(who, 100) for _ in range(times) for move in (market.deposit, market.withdraw)]
+
+    kept, lost = go_round(3), go_round(2)
+    for activity in market.accounts:
+        activity.forget_from(lost[0])
+    kept += go_round(2)
+    assert market.alerts == []
+    kept += go_round(1)
+    assert [(one.rule, one.places) for one in market.alerts] == [
+        ("large_cash", tuple(kept[::2])), ("large_cash", tuple(kept[1::2])), ("commission_ring", tuple(kept)),
+    ]  # fmt: skip
+
+
 def test_each_payment_meets_the_thresholds_of_its_own_day_and_currency():
     market = Market(large_cash_total_minor=1_000)
     market.versions.insert(0, ThresholdVersion("KES", date(2027, 1, 16), Thresholds(large_cash_total_minor=100)))
