@@ -31,7 +31,8 @@ OWN_MOVES = frozenset({
     payments.PAYMENT_KIND_SAVE, payments.PAYMENT_KIND_WITHDRAW_SAVINGS,
     payments.PAYMENT_KIND_LOCK_SAVINGS, payments.PAYMENT_KIND_OVERDRAFT_REPAYMENT,
 })  # fmt: skip
-entries_in, deposits_in = msgspec.msgpack.Decoder(list[Entry]).decode, msgspec.msgpack.Decoder(list[Deposit]).decode
+decode_entries = msgspec.msgpack.Decoder(list[Entry]).decode
+decode_deposits = msgspec.msgpack.Decoder(list[Deposit]).decode
 
 
 def encoded(entries: list[Entry] | list[Deposit]) -> msgspec.Raw:
@@ -39,7 +40,7 @@ def encoded(entries: list[Entry] | list[Deposit]) -> msgspec.Raw:
 
 
 class Activity(msgspec.Struct, array_like=True, gc=False):
-    """The longest lists stay encoded, because only cash payments read them."""
+    """An account's recent payments. The lists about cash stay encoded, because most payments do not need them."""
 
     # --- the account ---
     kind: int = 0  # an AccountKind, or 0 for an account of the operator
@@ -61,18 +62,19 @@ class Activity(msgspec.Struct, array_like=True, gc=False):
     near_limit_out: list[Entry] = []
     received: list[Entry] = []
     sent: list[Entry] = []
-    cash_in: msgspec.Raw = encoded([])  # the entries of the current day
+    cash_in: msgspec.Raw = encoded([])  # a list[Entry], of the current day
     cash_out: msgspec.Raw = encoded([])
     cash_reported: list[int] = []  # the places in those two lists that an alert has named
     deposits: list[Deposit] = []  # for a person, those whose money they hold
-    # For an agent, the deposits that were withdrawn again. The other party paid the cash out.
+    # For an agent, a list[Deposit] of those that were withdrawn again. The other party paid the cash out.
     returned: msgspec.Raw = encoded([])
     deposits_by_day: dict[int, int] = {}  # how many an agent has made
 
     def forget_from(self, place: int) -> None:
         """Remove the payments that a restore has lost, and have the account looked up again."""
         self.looked_up_s = 0
-        cash_in, cash_out, returned = entries_in(self.cash_in), entries_in(self.cash_out), deposits_in(self.returned)
+        cash_in, cash_out = decode_entries(self.cash_in), decode_entries(self.cash_out)
+        returned = decode_deposits(self.returned)
         for entries in (
             self.since_waking, self.held, self.near_limit_in, self.near_limit_out, self.received, self.sent,
             cash_in, cash_out,

@@ -25,9 +25,9 @@ from console.compliance.monitoring.activity import (
     Deposit,
     Entry,
     Movement,
-    deposits_in,
+    decode_deposits,
+    decode_entries,
     encoded,
-    entries_in,
     expire,
     remember,
     take_back,
@@ -239,10 +239,10 @@ class Rules:
 
         Return `cash` with the entry added. `opposite` is the person's cash in the other direction.
         """
-        day, entries = self._day(line.ledger), entries_in(cash)
+        day, entries = self._day(line.ledger), decode_entries(cash)
         remember(entries, entry, day.start_s, CASH_ENTRIES_MAX)
         if person.cash_reported:
-            kept = {one[PLACE] for one in (*entries, *entries_in(opposite))}
+            kept = {one[PLACE] for one in (*entries, *decode_entries(opposite))}
             person.cash_reported = [place for place in person.cash_reported if place in kept]
         if (day_minor := total_minor(entries)) >= day.thresholds.large_cash_total_minor:
             reported = set(person.cash_reported)
@@ -281,7 +281,7 @@ class Rules:
             agent = self._activity_of(number)
             t = self._thresholds(agent)
             since_s = self._now_s - t.commission_ring_days * DAY_S
-            returned = deposits_in(agent.returned)
+            returned = decode_deposits(agent.returned)
             returned += [(self._now_s, one[1], paying_agent, *one[3:]) for one in withdrawn if one[2] == number]
             expire(returned, since_s)
             del returned[:-RETURNED_MAX]

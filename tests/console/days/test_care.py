@@ -98,7 +98,7 @@ def test_freeze_thaw_unblock_and_a_new_pin(desk, town, at_desk):
     desk.send("#freeze", froze_reason="Phone stolen")
     assert town.pay(phone, other, 5_000).status_name == "payer_frozen"
     desk.send("#thaw", thawed_reason="Found again")
-    # Each reload below adds a row to the access history, which shows only the newest ten.
+    # Check now, because each reload below adds a row to the access history, which shows only the newest ten.
     assert "care Customer care froze the account Phone stolen" in desk.text()
     assert [town.pay(phone, other, 5_000, pin="1357").status_name for _ in range(3)][-1] == "pin_wrong_and_now_locked"
     desk.shows("Unsuccessful payments", reloads=True)

@@ -196,6 +196,19 @@ def test_a_ring_is_followed_through_a_collector_to_another_agent(other_deposits,
     assert [(one.rule, one.account, one.accounts, one.places) for one in market.alerts] == [expected] * is_found
 
 
+def test_a_withdrawal_counts_each_deposit_only_against_the_agent_who_made_it():
+    market = Market(**RING)
+    who, other = market.open(), market.open(AccountKind.AGENT)
+    for turn in range(6):
+        if turn < 3:
+            market.pay(other, who, 100, Kind.CASH_IN)
+        market.deposit(who, 100)
+        market.withdraw(who, 200)
+    assert [(one.account, one.figures["payments"], one.to_ns // 10**9) for one in market.alerts] == [
+        (market.agent, 6, market.now_s)
+    ]
+
+
 def test_large_cash_names_each_payment_of_the_local_day_exactly_once():
     market = Market(large_cash_total_minor=1_000)
     first = market.open()
