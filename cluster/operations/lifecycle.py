@@ -91,13 +91,15 @@ def up(
     with_api = with_sms if with_api is None else with_api
     if not (with_api and _prepare_api_edge(layout, say, with_sandbox=is_new_demo or edges.has_sandbox(layout))):
         left_out.add(API)
-    names = [name for name in layout.services if name not in left_out]
-    for name in names:
-        if start_service(layout, name):
-            say(f"started {name}")
+    # The USSD edge caches the list of products, so it starts only after a new ledger has them.
+    late = [EDGE] if seed and not has_ledger else []
+    names = [name for name in layout.services if name not in left_out and name not in late]
+    _start_services(layout, names, say)
     _refuse_paused_nodes(layout)
     with operator_caller(layout, deadline_s=SEED_DEADLINE_S) as caller:
-        wait_for_services(layout, names, health.checks(layout, caller, prometheus=prometheus, sms=with_sms))
+        checks = health.checks(layout, caller, prometheus=prometheus, sms=with_sms)
+        late_checks = {name: checks.pop(name) for name in late}
+        wait_for_services(layout, names, checks)
         if not has_ledger and not wait_until_encrypting(caller):
             say("personal data is not encrypted yet, because the nodes do not all have the same master key")
         if seed and profile:
@@ -109,14 +111,26 @@ def up(
         if API in names:
             _finish_api_edge(layout, caller, say, seed=seed)
         if seed and layout.has_simulator and demo.is_there(caller):
-            products.seed_partners(layout, caller)
-            if not profile:
-                products.seed_qr_codes(caller, menu_of(layout).poster_keys())
-                products.seed_savings_and_orders(caller)
-                products.seed_overdraft(caller)
+            _seed_products(layout, caller, profile)
+        _start_services(layout, late, say)
+        wait_for_services(layout, late, late_checks)
         for problem in health.wait_for_healthy_nodes(layout, caller, SETTLE_TIMEOUT_S):
             say(str(problem))
     _demand_roles_once_proved(layout, say)
+
+
+def _start_services(layout: Layout, names: Collection[str], say: Say) -> None:
+    for name in names:
+        if start_service(layout, name):
+            say(f"started {name}")
+
+
+def _seed_products(layout: Layout, caller: Caller, profile: Profile | None) -> None:
+    products.seed_partners(layout, caller)
+    if not profile:
+        products.seed_qr_codes(caller, menu_of(layout).poster_keys())
+        products.seed_savings_and_orders(caller)
+        products.seed_overdraft(caller)
 
 
 def _refuse_paused_nodes(layout: Layout) -> None:
