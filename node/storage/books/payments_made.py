@@ -232,7 +232,8 @@ def debits_of(
 ) -> tuple[list[Debit], int, int]:
     """Return the account's outgoing transfers from this one back, the next unread transfer or 0, and how many it read.
 
-    It reads no entry before `position_min`. A post or void that does not name its accounts is left out.
+    A post or void that does not name its accounts is left out. The scan stops at a transfer that needs an entry before
+    `position_min`, unless that is the first transfer.
     """
     debits, read = [], 0
     while reference >> OFFSET_BITS >= position_min and read < transfers_max:
@@ -240,6 +241,8 @@ def debits_of(
         debit, credit, _, code, _ = _LEG.unpack_from(batch.transfers, offset * _LEG_BYTES)
         debit_previous, credit_previous, original = _LINKS.unpack_from(batch.outcomes, offset * _LINKS_BYTES)
         if not (debit and credit):
+            if read and original >> OFFSET_BITS < position_min:
+                break
             debit, credit, *_ = _fields_at(batches, original)
         elif debit == account:
             debits.append(Debit(reference, credit, code))

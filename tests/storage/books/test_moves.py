@@ -72,6 +72,18 @@ def test_no_archived_debit_is_read_in_advance(tmp_path, monkeypatch):
     store.close()
 
 
+def test_no_archived_reservation_is_read_in_advance(tmp_path, monkeypatch):
+    store, read, load = open_store(tmp_path), [], Batches.__missing__
+    write(store, commands_entry([create(), create()]))
+    reserved = write(store, transfers_entry([transfer(1, 1, 2, 5, flags=PENDING)])).position
+    write(store, transfers_entry([transfer(2, 0, 0, flags=POST, pending_id=1)]))
+    write(store, transfers_entry([transfer(3, 1, 2, 5)]))
+    monkeypatch.setattr(store.database, "archived_position", reserved)
+    monkeypatch.setattr(Batches, "__missing__", lambda batches, at: read.append(at) or load(batches, at))
+    assert [reserved in read for _ in store.debits(1, store.newest_move(1)[1], 100)] == [False, True]
+    store.close()
+
+
 def test_debits_refuse_the_history_of_another_account(tmp_path):
     store = open_store(tmp_path)
     write(store, commands_entry([create(), create(), create()]))
