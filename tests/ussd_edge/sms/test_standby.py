@@ -19,7 +19,7 @@ from tests.ussd_edge.sms.events import WORDS_OF
 from ussd_edge.sms.formatting import Style
 from ussd_edge.sms.interface import OnPart, Sms, SmsFailedError, ignore
 from ussd_edge.sms.metrics import Metrics
-from ussd_edge.sms.outbox import OutboxSettings
+from ussd_edge.sms.outbox import Outbox, OutboxSettings
 from ussd_edge.sms.standby import Lease, Standby
 from ussd_edge.sms.store import OutboxStore
 
@@ -223,6 +223,19 @@ async def test_a_new_one_that_restarts_before_its_first_lease_skips_nothing(
     assert not b.is_sending
     books.monotonic_s += OUTBOX_LEASE_S
     await b.has_sent(texts + await pay(books, 4))
+
+
+async def test_a_new_one_that_later_runs_alone_repeats_nothing(books: Books, pair: Pair) -> None:
+    a, b = pair
+    await a.has_sent(await pay(books, 1))
+    await b.stop()
+    await a.stop()
+    alone = Outbox(b.client, b.store, b, WORDS_OF, OutboxSettings(Style()), Metrics(CollectorRegistry()))
+    b.task = asyncio.create_task(alone.run())
+    await until(lambda: b.store.cursor)
+    texts = await pay(books, 2)
+    await until(lambda: set(texts) <= set(b.sent))
+    assert sorted(b.sent) == sorted(texts)
 
 
 async def test_after_a_restore_none_tells_of_what_is_gone(books: Books, pair: Pair) -> None:
