@@ -41,7 +41,9 @@ _USSD_TIMEOUT_S = 4.0
 _PAGE = 1_000
 _PENDING = 2
 _UNKNOWN, _BUSY = "do not know", "The service is busy"  # Screens after which to retry.
-_SESSION_ENDED = "END The session has ended"  # It does not say whether an unanswered request was paid.
+# A final screen with these words leaves the outcome open. Even a first request can get one: the edge retries after a
+# failover, and does not trust a result that is older than the session by its clock, which the soak advances by days.
+_MAY_HAVE_PAID = "If you were paying, check your balance"
 _PAID = ("END Sent", "END Already paid")
 _QUESTION = "0 Do not pay"
 _DIGITS_OF_PAYEE, _DIGITS_OF_ANOTHER = "number you are paying.", "number you paid long ago"
@@ -121,10 +123,9 @@ class CustomerTraffic(Activity):
         """
         session = new_id().hex()
         text = f"1*{paid.payee}*{paid.amount_minor // 100}*{demo.DEMO_PIN}"
-        is_repeat = False
         for _ in range(USSD_TRIES_MAX):
             screen = await asyncio.to_thread(_post, self._layout.edge_address, paid.payer, session, text)
-            if is_repeat and screen.startswith(_SESSION_ENDED):
+            if _MAY_HAVE_PAID in screen:
                 return
             if screen.startswith("END") and _UNKNOWN not in screen and _BUSY not in screen:
                 paid.outcome, paid.moved = Outcome.ACKNOWLEDGED, screen.startswith(_PAID)
@@ -135,7 +136,6 @@ class CustomerTraffic(Activity):
                     return
                 text = f"{text}*{self._typed(screen, paid)}"
                 continue
-            is_repeat = True
             await asyncio.sleep(AGAIN_S)
 
     def _gives_up(self, paid: CustomerPayment) -> bool:

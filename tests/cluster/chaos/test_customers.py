@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
 
 import pytest
 
+from cluster.chaos import customers
 from cluster.chaos.checker.records import Outcome
 from cluster.chaos.customers import CustomerPayment, check_customer_payments
+from kibubu_shared.admin.layout import Layout
+from ussd_edge.menu import texts
 
 _OK, _REFUSED, _NOT, _UNKNOWN = "ok", "refused", "not", "unknown"
 
@@ -40,3 +44,20 @@ def test_a_payment_moves_its_money_as_often_as_was_told(told: str, times: int, i
 def test_money_that_nobody_sent_is_found() -> None:
     (problem,) = check_customer_payments([], Counter({("a", "b", 700): 1}))
     assert problem == "payment of 700 from a to b: moved 1 times, must be 0"
+
+
+@pytest.mark.parametrize(
+    ("screen", "allowed"),
+    [
+        ("Sent KES 5 to Phone.", [1]),
+        (texts.NOT_PAID, [0]),
+        (texts.LOST, [0, 1]),
+        (texts.BROKEN, [0, 1]),
+    ],
+)
+def test_the_first_screen_decides_how_often_money_may_move(screen, allowed, tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(customers, "_post", lambda *request: f"END {screen}")
+    payment = CustomerPayment("a", "b", 500, "ussd")
+    asyncio.run(customers.CustomerTraffic(Layout(home=tmp_path, port_base=0), None)._dial(payment))
+    accepted = [times for times in range(3) if not check_customer_payments([payment], Counter({payment.key: times}))]
+    assert accepted == allowed
