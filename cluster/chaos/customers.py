@@ -41,9 +41,9 @@ _USSD_TIMEOUT_S = 4.0
 _PAGE = 1_000
 _PENDING = 2
 _UNKNOWN, _BUSY = "do not know", "The service is busy"  # Screens after which to retry.
-# A final screen with these words leaves the outcome open. Even a first request can get one: the edge retries after a
-# failover, and does not trust a result that is older than the session by its clock, which the soak advances by days.
-_MAY_HAVE_PAID = "If you were paying, check your balance"
+# The outcome is unknown after this screen, and even a first request can get it. If the soak advances the clocks during
+# a payment, the edge's retry returns a result from the day before. The edge attributes that result to another session.
+_SESSION_ENDED = "END The session has ended"
 _PAID = ("END Sent", "END Already paid")
 _QUESTION = "0 Do not pay"
 _DIGITS_OF_PAYEE, _DIGITS_OF_ANOTHER = "number you are paying.", "number you paid long ago"
@@ -125,7 +125,7 @@ class CustomerTraffic(Activity):
         text = f"1*{paid.payee}*{paid.amount_minor // 100}*{demo.DEMO_PIN}"
         for _ in range(USSD_TRIES_MAX):
             screen = await asyncio.to_thread(_post, self._layout.edge_address, paid.payer, session, text)
-            if _MAY_HAVE_PAID in screen:
+            if screen.startswith(_SESSION_ENDED):
                 return
             if screen.startswith("END") and _UNKNOWN not in screen and _BUSY not in screen:
                 paid.outcome, paid.moved = Outcome.ACKNOWLEDGED, screen.startswith(_PAID)

@@ -52,7 +52,7 @@ def test_money_that_nobody_sent_is_found() -> None:
         ("Sent KES 5 to Phone.", [1]),
         (texts.NOT_PAID, [0]),
         (texts.LOST, [0, 1]),
-        (texts.BROKEN, [0, 1]),
+        (texts.BROKEN, [0]),  # an error after paying is a fault of the edge
     ],
 )
 def test_the_first_screen_decides_how_often_money_may_move(screen, allowed, tmp_path, monkeypatch) -> None:
