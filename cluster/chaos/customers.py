@@ -41,9 +41,7 @@ _USSD_TIMEOUT_S = 4.0
 _PAGE = 1_000
 _PENDING = 2
 _UNKNOWN, _BUSY = "do not know", "The service is busy"  # Screens after which to retry.
-# The outcome is unknown after this screen, and even a first request can get it. If the soak advances the clocks during
-# a payment, the edge's retry returns a result from the day before. The edge attributes that result to another session.
-_SESSION_ENDED = "END The session has ended"
+_SESSION_ENDED = "END The session has ended"  # It does not say whether an unanswered request was paid.
 _PAID = ("END Sent", "END Already paid")
 _QUESTION = "0 Do not pay"
 _DIGITS_OF_PAYEE, _DIGITS_OF_ANOTHER = "number you are paying.", "number you paid long ago"
@@ -76,8 +74,10 @@ def customers(caller: Caller) -> dict[str, int]:
 
 
 class CustomerTraffic(Activity):
-    def __init__(self, layout: Layout, client: Client) -> None:
+    def __init__(self, layout: Layout, client: Client, *, clocks_jump: bool = False) -> None:
         super().__init__()
+        # The edge attributes a result from before a clock jump to an earlier session, unless the session ID is unique.
+        self._session_prefix = "ATUid_" if clocks_jump else ""
         self._layout = layout
         self._client = client
         self._amounts = itertools.count(10)  # shillings
@@ -121,11 +121,12 @@ class CustomerTraffic(Activity):
 
         An answer to a challenge is appended to the text.
         """
-        session = new_id().hex()
+        session = self._session_prefix + new_id().hex()
         text = f"1*{paid.payee}*{paid.amount_minor // 100}*{demo.DEMO_PIN}"
+        is_repeat = False
         for _ in range(USSD_TRIES_MAX):
             screen = await asyncio.to_thread(_post, self._layout.edge_address, paid.payer, session, text)
-            if screen.startswith(_SESSION_ENDED):
+            if is_repeat and screen.startswith(_SESSION_ENDED):
                 return
             if screen.startswith("END") and _UNKNOWN not in screen and _BUSY not in screen:
                 paid.outcome, paid.moved = Outcome.ACKNOWLEDGED, screen.startswith(_PAID)
@@ -136,6 +137,7 @@ class CustomerTraffic(Activity):
                     return
                 text = f"{text}*{self._typed(screen, paid)}"
                 continue
+            is_repeat = True
             await asyncio.sleep(AGAIN_S)
 
     def _gives_up(self, paid: CustomerPayment) -> bool:

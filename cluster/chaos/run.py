@@ -99,7 +99,7 @@ class _ChaosRun:
             batch = funding(IdSource(), issuance, accounts, OPENING_MINOR)
             self._history.acknowledged(self._history.begin(batch), await client.create_transfers(batch.tobytes()))
             traffic = Traffic(client, accounts, self._history, report.seed, think_s)
-            self._people = customers.CustomerTraffic(self._layout, client)
+            self._people = customers.CustomerTraffic(self._layout, client, clocks_jump=soak is not None)
             self._trader = trade.Trader(client, report.seed)
             comparison = observe.StateComparison(self._layout, self._caller)
             load = [traffic, self._people, self._trader, comparison, *(soak.start(client) if soak else [])]

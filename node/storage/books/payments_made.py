@@ -232,8 +232,8 @@ def debits_of(
 ) -> tuple[list[Debit], int, int]:
     """Return the account's outgoing transfers from this one back, the next unread transfer or 0, and how many it read.
 
-    It reads no entry before `position_min`, except the first transfer's reservation. A post or void that does not name
-    its accounts is left out.
+    The scan stops before it needs an entry before `position_min`, except for the reservation of the transfer at
+    `reference`. A post or void that does not name its accounts is left out.
     """
     debits, read = [], 0
     while reference >> OFFSET_BITS >= position_min and read < transfers_max:

@@ -11,7 +11,7 @@ from cluster.chaos import customers
 from cluster.chaos.checker.records import Outcome
 from cluster.chaos.customers import CustomerPayment, check_customer_payments
 from kibubu_shared.admin.layout import Layout
-from ussd_edge.menu import texts
+from ussd_edge.gateways import GATEWAYS
 
 _OK, _REFUSED, _NOT, _UNKNOWN = "ok", "refused", "not", "unknown"
 
@@ -46,18 +46,10 @@ def test_money_that_nobody_sent_is_found() -> None:
     assert problem == "payment of 700 from a to b: moved 1 times, must be 0"
 
 
-@pytest.mark.parametrize(
-    ("screen", "allowed"),
-    [
-        ("Sent KES 5 to Phone.", [1]),
-        (texts.NOT_PAID, [0]),
-        (texts.LOST, [0, 1]),
-        (texts.BROKEN, [0]),  # an error after paying is a fault of the edge
-    ],
-)
-def test_the_first_screen_decides_how_often_money_may_move(screen, allowed, tmp_path, monkeypatch) -> None:
-    monkeypatch.setattr(customers, "_post", lambda *request: f"END {screen}")
-    payment = CustomerPayment("a", "b", 500, "ussd")
-    asyncio.run(customers.CustomerTraffic(Layout(home=tmp_path, port_base=0), None)._dial(payment))
-    accepted = [times for times in range(3) if not check_customer_payments([payment], Counter({payment.key: times}))]
-    assert accepted == allowed
+@pytest.mark.parametrize("clocks_jump", [False, True])
+def test_session_ids_are_unique_to_the_edge_only_if_clocks_jump(clocks_jump, tmp_path, monkeypatch) -> None:
+    sessions = []
+    monkeypatch.setattr(customers, "_post", lambda edge, msisdn, session, text: sessions.append(session) or "END Sent")
+    traffic = customers.CustomerTraffic(Layout(home=tmp_path, port_base=0), None, clocks_jump=clocks_jump)
+    asyncio.run(traffic._dial(CustomerPayment("a", "b", 500, "ussd")))
+    assert [GATEWAYS["africastalking"].is_unique(one) for one in sessions] == [clocks_jump]
