@@ -105,9 +105,6 @@ class Standby:
         """Wait for the lease and send while holding it, until cancelled."""
         if self._store.cursor is None:
             self._start = await first_position(self._client, self._settings)
-            if not (self._settings.from_ns or self._settings.from_beginning):
-                # "Now" is when this outbox first ran, however many restarts precede its first lease.
-                self._start = self._store.remember_start(self._start)
         while True:
             response = await self._take()
             if response is None and self._lease.is_valid():
@@ -227,6 +224,8 @@ class Standby:
         earlier = [await _earlier(self._client, other) for other in taken.of_other_counts]
         share = ShardAssignment(self._lease.shard.index, self._lease.shard.count, earlier)
         if self._store.cursor is None and not taken.HasField("progress"):
+            if taken.start_position and not self._settings.from_ns:  # "Now" is when any outbox first asked for a lease.
+                self._start = min(self._start, taken.start_position)
             self._store.append(*share.first_place((self._start, 0)), [])
         await take_over(Source(self._client, self._words_of, self._settings.style, share), self._store, taken.progress)
         return share

@@ -31,7 +31,6 @@ _MIGRATIONS = (
     "CREATE TABLE one_of_several (only_row INTEGER PRIMARY KEY CHECK (only_row = 1));",
     # The accounts of a message, each between spaces.
     "".join(f"ALTER TABLE {table} ADD COLUMN accounts TEXT NOT NULL DEFAULT '';" for table in _WITH_TEXTS),
-    "CREATE TABLE start (only_row INTEGER PRIMARY KEY CHECK (only_row = 1), position INTEGER NOT NULL);",
 )
 # An ID is position.offset.party, and as a string "7.10" would sort before "7.2".
 _AS_IN_THE_FEED = "made_ns, CAST(id AS INTEGER), CAST(substr(id, instr(id, '.') + 1) AS INTEGER), id"
@@ -87,11 +86,6 @@ class OutboxStore:
         """The (position, offset) at which reading continues, or None if reading has not begun."""
         row = self._db.execute("SELECT position, offset FROM cursor").fetchone()
         return (row[0], row[1]) if row else None
-
-    def remember_start(self, position: int) -> int:
-        """Store the position at which to start, unless the file has one already. Return the stored one."""
-        self._db.execute("INSERT OR IGNORE INTO start VALUES (1, ?)", (position,))
-        return int(self._db.execute("SELECT position FROM start").fetchone()[0])
 
     def append(self, position: int, offset: int, texts: Sequence[Sms]) -> None:
         """Store new messages together with the cursor up to which the feed was read."""

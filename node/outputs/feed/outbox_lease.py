@@ -31,13 +31,14 @@ from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 from node.storage.books.ledger_store import LedgerStore
 
-# Leases and progress share this stored name. Their keys tell them apart.
+# Leases, progress and the start share this stored name. Their keys tell them apart.
 SMS_OUTBOX = RecordType("outbox", TEXT_KEY, BYTES)
 PROGRESS_KEY = "progress-1"  # the number is the format version
 IDS_IN_VERSION_MAX = 700  # per list, so that a version fits in one record
 _VERSION_WEIGHT = 20  # reading a version costs about as much as reading this many IDs
 _VERSIONS_IN_READ = 32
 _LEASE_KEY = "holder"  # The record's body is the holder's ID in hex, or empty if the lease was released.
+_START_KEY = "start"  # The record is empty. Its log position is where a shard without any progress starts.
 _LEASES_MAX = sum(range(OUTBOX_SHARDS_MAX + 1))  # all shards of every possible shard count
 _TEXT_ID = re.compile(r"[0-9]{1,15}\.[0-9]{1,7}\.[a-z_]{1,12}")
 Holders = Mapping[Shard, bytes]  # the holder of each shard that was ever held; empty if released
@@ -148,6 +149,8 @@ class OutboxServicer(Servicer, feed_pb2_grpc.OutboxServiceServicer):
         holders = {one: lease.body for one, lease in leases.items()}
         transaction = Transaction(self._store, self._store.last_timestamp_ns, name)
         self._shares.hear(caller, shard.count, now_s)
+        if request.takes and not leases:
+            transaction.put_if_changed(SMS_OUTBOX, _START_KEY, b"")
         if holders.get(shard) == caller:
             if request.sequence < self._sequences.get(shard, 0):
                 raise NotAppliedError("a later HoldLease call has superseded this one; nothing was applied")
@@ -155,6 +158,7 @@ class OutboxServicer(Servicer, feed_pb2_grpc.OutboxServiceServicer):
         elif request.takes and self._shares.may_take(caller, shard, holders, now_s, has_begun=request.has_begun):
             transaction.overwrite(SMS_OUTBOX, shard.key(_LEASE_KEY), caller)
         else:
+            await self._write(transaction)
             return HoldLeaseResponse(holder_name=leases[shard].author if holders.get(shard) else "")
         if request.takes:
             # End the leases of other shard counts. Their holders must not renew, because their files are now out of
@@ -173,6 +177,8 @@ class OutboxServicer(Servicer, feed_pb2_grpc.OutboxServiceServicer):
             return response
         if (progress := self._progress_of(shard).read()) is not None:
             response.progress.CopyFrom(progress)
+        if (start := SMS_OUTBOX.newest(self._store, _START_KEY)) is not None:
+            response.start_position = start.position
         response.of_other_counts.extend(self._further([one for one in leases if one.count != shard.count], progress))
         return response
 

@@ -50,6 +50,12 @@ class Host(Machine):
         with mock.patch("ussd_edge.sms.standby.DRAIN_S_MAX", 0):
             await self.stop()
 
+    async def dispose(self) -> None:
+        await self.stop()
+        await self.client.close()
+        self.store.close()
+        self.log.close()
+
 
 @pytest.fixture
 async def hosts(books: Books, tmp_path: Path) -> AsyncIterator[tuple[Host, Host]]:  # noqa: F811
@@ -58,10 +64,7 @@ async def hosts(books: Books, tmp_path: Path) -> AsyncIterator[tuple[Host, Host]
     made[0].store.append(1, 0, [])
     yield made
     for host in made:
-        await host.stop()
-        await host.client.close()
-        host.store.close()
-        host.log.close()
+        await host.dispose()
 
 
 async def in_time(books: Books, condition: Callable[[], object], *alive: Host) -> None:  # noqa: F811
@@ -127,3 +130,22 @@ async def test_what_waits_in_the_file_of_one_that_ran_alone_is_sent_by_the_shard
     await in_time(books, lambda: a.value("sending_info") == b.value("sending_info") == 0.5, a, b)
     await until(lambda: len(a.sent + b.sent) >= 3)
     assert sorted(a.sent + b.sent) == sorted([waiting, *unread])
+
+
+@pytest.mark.parametrize("counts", [(1, 1), (1, 2), (2, 2), (3, 2)])
+async def test_a_later_outbox_sends_what_was_paid_since_the_first_one_started(
+    books: Books, hosts, tmp_path: Path, counts: tuple[int, int]  # noqa: F811
+) -> None:  # fmt: skip
+    _, first = hosts
+    await pay(books, 1)
+    await first.run(counts[0])
+    await first.die()
+    owed = await pay(books, 2)
+    later = Host(books, tmp_path / "c.sqlite")
+    try:
+        await later.run(counts[1])
+        owed += await pay(books, 3)
+        await in_time(books, lambda: len(later.sent) >= len(owed), later)
+        assert (first.sent, sorted(later.sent)) == ([], sorted(owed))
+    finally:
+        await later.dispose()

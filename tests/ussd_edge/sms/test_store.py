@@ -32,7 +32,7 @@ def test_a_file_of_the_first_release_goes_on_and_can_go_back(tmp_path: Path) -> 
         assert store.all_waiting() == [(QueuedSms(Sms("7.0.payer", "254712000001", "hello", 5), 2), 99)]
         store.settle([], [], parts_taken=[("7.0.payer", 1)])
     with closing(sqlite3.connect(path)) as released:
-        assert released.execute("PRAGMA user_version").fetchone() == (4,)
+        assert released.execute("PRAGMA user_version").fetchone() == (3,)
         released.executescript("INSERT INTO waiting (id, msisdn, text, made_ns) VALUES ('8.0.payer', '1', 'x', 6)")
     with closing(OutboxStore(path)) as store:
         assert [one.sms.parts_taken for one, _ in store.all_waiting()] == [1, 0]

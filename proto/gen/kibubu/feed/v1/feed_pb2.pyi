@@ -209,12 +209,15 @@ class HoldLeaseResponse(_message.Message):
     PROGRESS_FIELD_NUMBER: _builtins.int
     OF_OTHER_COUNTS_FIELD_NUMBER: _builtins.int
     IS_WANTED_BY_ANOTHER_FIELD_NUMBER: _builtins.int
+    START_POSITION_FIELD_NUMBER: _builtins.int
     lease_ms: _builtins.int
     """the lease's duration from the start of the call; 0 = the caller does not hold the lease"""
     holder_name: _builtins.str
     """the name in the holder's certificate"""
     is_wanted_by_another: _builtins.bool
     """the holder has more than its share of the leases and should release this one"""
+    start_position: _builtins.int
+    """returned when the lease is acquired: the log position at which an outbox first asked for a lease, or 0 if unknown"""
     @_builtins.property
     def progress(self) -> Global___OutboxProgress:
         """returned when the lease is acquired, if progress was ever reported"""
@@ -231,10 +234,11 @@ class HoldLeaseResponse(_message.Message):
         progress: Global___OutboxProgress | None = ...,
         of_other_counts: _abc.Iterable[Global___Shard] | None = ...,
         is_wanted_by_another: _builtins.bool = ...,
+        start_position: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["progress", b"progress"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["holder_name", b"holder_name", "is_wanted_by_another", b"is_wanted_by_another", "lease_ms", b"lease_ms", "of_other_counts", b"of_other_counts", "progress", b"progress"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["holder_name", b"holder_name", "is_wanted_by_another", b"is_wanted_by_another", "lease_ms", b"lease_ms", "of_other_counts", b"of_other_counts", "progress", b"progress", "start_position", b"start_position"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
