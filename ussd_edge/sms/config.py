@@ -80,7 +80,11 @@ class SmsFile(MenuSettings, frozen=True):
     listen: Listen
     tls: TlsPaths
     gateway: Annotated[FileGateway | AfricasTalkingGateway | SmppGateway, "How messages are sent."]
-    start: Annotated[Any, Meta(title=_START_RULE), "Where in the change feed a new `book_file` starts."] = "now"
+    start: Annotated[
+        Any,
+        Meta(title=_START_RULE),
+        "Where in the change feed a new `book_file` starts. With `standby`, only the first start of a cluster counts.",
+    ] = "now"
     standby: Annotated[bool, "Set this on every outbox if you run several, for failover or for sharding."] = False
     shards: Annotated[
         int,

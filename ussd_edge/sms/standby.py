@@ -142,7 +142,8 @@ class Standby:
         request = HoldLeaseRequest(takes=True, has_begun=has_begun)
         response = await self._lease.ask(request, was_alone=has_begun and not self._store.is_one_of_several)
         if response is not None:
-            self._store.become_one_of_several()
+            if has_begun or response.lease_ms:  # An unused file may yet run alone, and must then publish its progress.
+                self._store.become_one_of_several()
             self._metrics.note_contact()
         return response
 

@@ -38,7 +38,7 @@ IDS_IN_VERSION_MAX = 700  # per list, so that a version fits in one record
 _VERSION_WEIGHT = 20  # reading a version costs about as much as reading this many IDs
 _VERSIONS_IN_READ = 32
 _LEASE_KEY = "holder"  # The record's body is the holder's ID in hex, or empty if the lease was released.
-_START_KEY = "start"  # The record is empty. Its log position is where a shard without any progress starts.
+_START_KEY = "start"  # The record is empty. Its log position is "now" for a shard without any progress.
 _LEASES_MAX = sum(range(OUTBOX_SHARDS_MAX + 1))  # all shards of every possible shard count
 _TEXT_ID = re.compile(r"[0-9]{1,15}\.[0-9]{1,7}\.[a-z_]{1,12}")
 Holders = Mapping[Shard, bytes]  # the holder of each shard that was ever held; empty if released
@@ -158,7 +158,7 @@ class OutboxServicer(Servicer, feed_pb2_grpc.OutboxServiceServicer):
         elif request.takes and self._shares.may_take(caller, shard, holders, now_s, has_begun=request.has_begun):
             transaction.overwrite(SMS_OUTBOX, shard.key(_LEASE_KEY), caller)
         else:
-            await self._write(transaction)
+            await self._write(transaction)  # The first request stores the start, even if it gets no lease.
             return HoldLeaseResponse(holder_name=leases[shard].author if holders.get(shard) else "")
         if request.takes:
             # End the leases of other shard counts. Their holders must not renew, because their files are now out of

@@ -139,6 +139,8 @@ async def test_a_later_outbox_sends_what_was_paid_since_the_first_one_started(
     _, first = hosts
     await pay(books, 1)
     await first.run(counts[0])
+    for _ in range(counts[0]):  # The shards call at once, so the first rounds may not have ended yet.
+        await first.rounds()
     await first.die()
     owed = await pay(books, 2)
     later = Host(books, tmp_path / "c.sqlite")
@@ -149,3 +151,15 @@ async def test_a_later_outbox_sends_what_was_paid_since_the_first_one_started(
         assert (first.sent, sorted(later.sent)) == ([], sorted(owed))
     finally:
         await later.dispose()
+
+
+async def test_shards_repeat_nothing_of_a_former_standby_that_then_ran_alone(books: Books, hosts) -> None:  # noqa: F811
+    _, host = hosts
+    await host.run(1)
+    await host.stop()
+    await pay(books, 1)
+    host.store.append(books.node.store.applied_position + 1, 0, [])  # as if it had sent those alone
+    await host.run(2)
+    owed = await pay(books, 2)
+    await in_time(books, lambda: set(owed) <= set(host.sent), host)
+    assert sorted(host.sent) == sorted(owed)

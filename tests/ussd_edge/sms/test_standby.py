@@ -45,9 +45,9 @@ class Machine:
         self.calls = self.attempts = 0
         self.task: asyncio.Task[None] | None = None
 
-    async def start(self) -> None:
+    async def start(self, **start: Any) -> None:
         self.registry, lease = CollectorRegistry(), Lease(self, lambda: self.books.monotonic_s)
-        settings, metrics = OutboxSettings(Style()), Metrics(self.registry)
+        settings, metrics = OutboxSettings(Style(), **start), Metrics(self.registry)
         standby = Standby(self.client, lease, self.store, lambda: self, WORDS_OF, settings, metrics)
         self.task = asyncio.create_task(standby.run())
         await self.rounds()
@@ -208,21 +208,27 @@ async def test_a_new_one_sends_what_was_paid_since_its_start(books: Books, machi
     await b.has_sent(texts)
 
 
-async def test_a_new_one_that_restarts_before_its_first_lease_skips_nothing(
-    books: Books, machines: Pair, tmp_path: Path
-) -> None:
+async def test_a_new_one_that_restarts_before_its_first_lease_skips_nothing(books: Books, machines: Pair) -> None:
     _, b = machines
     await pay(books, 1)
     await b.start()
     texts = await pay(books, 2)
     await b.stop()
-    b.store.close()
-    b.store = OutboxStore(tmp_path / "b.sqlite")
     texts += await pay(books, 3)
     await b.start()
     assert not b.is_sending
     books.monotonic_s += OUTBOX_LEASE_S
     await b.has_sent(texts + await pay(books, 4))
+
+
+async def test_a_configured_start_time_replaces_the_first_request(books: Books, machines: Pair) -> None:
+    _, b = machines
+    await b.start()
+    await b.stop()
+    paid = await books.pay(1)
+    await b.start(from_ns=paid.timestamp_ns + 1)
+    books.monotonic_s += OUTBOX_LEASE_S
+    await b.has_sent(await pay(books, 2))
 
 
 async def test_a_new_one_that_later_runs_alone_repeats_nothing(books: Books, pair: Pair) -> None:

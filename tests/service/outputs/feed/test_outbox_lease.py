@@ -49,6 +49,21 @@ async def test_it_passes_after_its_time_and_a_new_leader_counts_anew(books: Book
         assert bool((await ask(B, takes=True)).lease_ms) == is_given
 
 
+async def test_every_leader_names_the_first_request_as_the_start(books: Books, ask: Ask) -> None:
+    first_request = books.node.store.applied_position - 1  # A's lease followed it.
+    await ask(A, gives_up=True)
+    books.node.term += 1
+    assert (await ask(B, takes=True)).start_position == first_request
+
+
+async def test_a_cluster_with_leases_of_an_older_release_gets_no_start(books: Books) -> None:
+    books.node.command(put_document=SMS_OUTBOX.put("holder", b"", author="sms").put_document)
+    async with books.client("outbox") as client:
+        taken = await client.hold_outbox_lease(HoldLeaseRequest(holder_id=A, takes=True), 30)
+    assert taken.lease_ms
+    assert not taken.start_position
+
+
 async def test_neither_a_late_call_nor_a_former_holder_changes_the_progress(books: Books, ask: Ask) -> None:
     await ask(A, sequence=5, progress=OutboxProgress(next_position=50))
     with pytest.raises(KibubuError):

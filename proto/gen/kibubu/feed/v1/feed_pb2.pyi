@@ -217,7 +217,7 @@ class HoldLeaseResponse(_message.Message):
     is_wanted_by_another: _builtins.bool
     """the holder has more than its share of the leases and should release this one"""
     start_position: _builtins.int
-    """returned when the lease is acquired: the log position at which an outbox first asked for a lease, or 0 if unknown"""
+    """returned when the lease is acquired: the log position of the cluster's first request for a lease; 0 = unknown"""
     @_builtins.property
     def progress(self) -> Global___OutboxProgress:
         """returned when the lease is acquired, if progress was ever reported"""
