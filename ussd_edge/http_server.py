@@ -161,7 +161,11 @@ class _Connection(asyncio.Protocol):
         self._is_over, self._is_connected = True, False
         self._requests.clear()
         if not self._is_answering:
-            self.finished.set_result(None)
+            self._finish()
+
+    def _finish(self) -> None:
+        self.finished.set_result(None)
+        del self._parser, self._task  # These reference cycles would keep the TLS buffers until a garbage collection.
 
     def abort(self) -> None:
         self._server.connections.discard(self)
@@ -274,7 +278,7 @@ class _Connection(asyncio.Protocol):
             _log.error("a request failed: %s", type(response).__name__)  # its message may contain a customer's input
             response = _FAILED
         if not self._is_connected:
-            self.finished.set_result(None)
+            self._finish()
             return
         self._allow(server.request_s if self._is_reading else server.keep_alive_s)
         if transport.is_closing():  # it stays open until earlier answers are read, so it needs that deadline too

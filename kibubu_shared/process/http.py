@@ -7,7 +7,7 @@ import functools
 import select
 import ssl
 from collections.abc import Callable
-from typing import Any
+from typing import Any, cast
 
 import uvicorn
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
@@ -62,8 +62,8 @@ class TimedHttpProtocol(HttpToolsProtocol):
         self._head_bytes = 0
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
-        combining: Any = _CombiningTransport(transport, self.loop, self._closing)
-        super().connection_made(combining)
+        self._combining = _CombiningTransport(transport, self.loop, self._closing)
+        super().connection_made(cast(asyncio.Transport, self._combining))
         if (tls := transport.get_extra_info("ssl_object")) is not None:
             self.app_state = {**self.app_state, CLIENT_CERTIFICATE: tls.getpeercert(binary_form=True) or b""}
         self._silent[self] = None
@@ -92,6 +92,8 @@ class TimedHttpProtocol(HttpToolsProtocol):
         super().connection_lost(exc)
         self._silent.pop(self, None)
         self._cancel_timeout()
+        # This reference cycle would keep the TLS buffers until the next garbage collection.
+        self._combining.on_close = lambda: None
 
     def data_received(self, data: bytes) -> None:
         if self.cycle is None:  # `_make_room` may have spared this connection, and its request may be incomplete.
@@ -158,9 +160,9 @@ class _CombiningTransport:
     """
 
     def __init__(
-        self, transport: asyncio.Transport, loop: asyncio.AbstractEventLoop, closing: Callable[[], None]
+        self, transport: asyncio.Transport, loop: asyncio.AbstractEventLoop, on_close: Callable[[], None]
     ) -> None:
-        self._transport, self._loop, self._closing = transport, loop, closing
+        self._transport, self._loop, self.on_close = transport, loop, on_close
         self._waiting = b""
         self.is_closing = transport.is_closing  # used for every response, and __getattr__ is slow
 
@@ -178,7 +180,7 @@ class _CombiningTransport:
     def close(self) -> None:
         self._send()
         self._transport.close()
-        self._closing()
+        self.on_close()
 
     def _send(self) -> None:
         if self._waiting:

@@ -107,6 +107,7 @@ class Connection(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         """End the current request. For a response without a stated length, this is the normal end of the body."""
         self._finish("" if self._status and not self._is_framed else BROKEN)
+        del self._parser  # This reference cycle would keep the TLS buffers until the next garbage collection.
 
     # --- called by the parser ---------------------------------------------------------------------------------------
 
