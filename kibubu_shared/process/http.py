@@ -92,8 +92,11 @@ class TimedHttpProtocol(HttpToolsProtocol):
         super().connection_lost(exc)
         self._silent.pop(self, None)
         self._cancel_timeout()
-        # This reference cycle would keep the TLS buffers until the next garbage collection.
+        # The timer and these reference cycles would keep the TLS buffers until a later garbage collection.
+        self._unset_keepalive_if_required()
         self._combining.on_close = lambda: None
+        for queued, _ in self.pipeline:
+            queued.on_response = lambda: None
 
     def data_received(self, data: bytes) -> None:
         if self.cycle is None:  # `_make_room` may have spared this connection, and its request may be incomplete.
