@@ -1,18 +1,23 @@
 """Claims work from the leader, hands it to the partners, and reports the outcomes.
 
 The connector stores nothing. If it dies, the leader offers its payments again, but only for status queries.
+
+When a callback confirms a payment that this connector has sent, the connector queries the status without a claim. That
+saves two calls to the leader. Any answer but a delivery is dropped, and the leader gets the callback like any other.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import secrets
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from itertools import islice
+from typing import Any
 
 from kibubu.rails.v1 import rails_pb2 as pb
 
@@ -41,6 +46,7 @@ class Connector:
         self.calls: set[asyncio.Task[None]] = set()  # the sends, queries and look-ups that are running
         self._unreported: list[pb.Report] = []
         self._reports_with_claims = False  # whether the leader recorded the reports of the last claim
+        self._batch_max = BATCH_MAX  # the leader's limit for the claims, and for the reports, of one call
         self._named: dict[bytes, pb.QueryRequest] = {}  # by content, so that repeated callbacks count once
         self._callbacks_expected = 0  # one for each send, up to NAMED_MAX
         self._is_claiming = self._is_stopping = False
@@ -67,10 +73,10 @@ class Connector:
             await self._answers.close()
 
     async def _claim_step(self) -> bool:
-        if self._is_stopping or not self._reports_with_claims:
+        if self._is_stopping or not self._reports_with_claims or len(self._unreported) >= 2 * self._batch_max:
             await self.report()
         self._has_room.clear()
-        if not await self.claim() and len(self._unreported) < BATCH_MAX:
+        if not await self.claim() and len(self._unreported) < self._batch_max:
             if all(self.partners[name].in_flight[action] for name, action in self._backlogs.items()):
                 self._has_room.clear()  # Waiting for the new calls too joins two small batches into one.
             with suppress(TimeoutError):  # One slow send must not leave a partner's capacity unused for long.
@@ -106,19 +112,20 @@ class Connector:
         """Report outcomes, and claim and start what there is room for. Return whether the call's size was the limit."""
         if self._is_stopping:
             return False
-        rooms = _limits(partner.capacity(4 * BATCH_MAX) for partner in self.partners.values())
+        rooms = _limits(partner.capacity(4 * self._batch_max) for partner in self.partners.values())
         capacities = [
             partner.capacity(self._share_of(name), prefers_queries=self._backlogs.get(name) == pb.ACTION_QUERY)
             for name, partner in self.partners.items()
         ]
         running = {(name, action) for name, action in rooms if self.partners[name].in_flight[action]}
-        request = pb.ClaimPaymentsRequest(capacities=capacities, reports=self._unreported[:BATCH_MAX])
+        request = pb.ClaimPaymentsRequest(capacities=capacities, reports=self._unreported[: self._batch_max])
         request.claim_id = secrets.token_bytes(16)  # The call's retries share it, and only one response comes back.
         self._is_claiming, self._reports_with_claims, start_s = True, False, self._clock()
         try:
-            response = await self._call_leader("ClaimPayments", request)
+            response = await self._call_with_batch("ClaimPayments", request)
         finally:
             self._is_claiming = False
+        self._batch_max = response.batch_max or BATCH_MAX
         if response.is_reported:
             self._reports_with_claims = True
             del self._unreported[: len(request.reports)]
@@ -133,11 +140,18 @@ class Connector:
         self._backlogs = dict(key for key in reversed(full) if counts[key] or key in running)
         return any(0 < counts[key] < rooms[key] for key in self._backlogs.items())
 
+    async def _call_with_batch(self, method: str, request: Any) -> Any:
+        try:
+            return await self._call_leader(method, request)
+        except KibubuError:
+            self._batch_max = BATCH_MAX  # The call may have been too large, and every release accepts this size.
+            raise
+
     def _share_of(self, name: str) -> int:
         """Return a partner's part of one call's limit. The partners that had work last time get most of it."""
         if name not in self._busy:
             return IDLE_CLAIMS
-        return (BATCH_MAX - IDLE_CLAIMS * (len(self.partners) - len(self._busy))) // len(self._busy)
+        return (self._batch_max - IDLE_CLAIMS * (len(self.partners) - len(self._busy))) // len(self._busy)
 
     def _start(self, call: Coroutine[None, None, None]) -> None:
         task = asyncio.create_task(call)
@@ -168,23 +182,38 @@ class Connector:
     async def _carry_out(self, claim: pb.Claim, lease_end_s: float) -> None:
         partner = self.partners[claim.partner]
         self._unreported.append(await partner.carry_out(claim, lease_end_s))
-        partner.in_flight[claim.action] -= 1
         if claim.action == pb.ACTION_SEND:
             self._callbacks_expected = min(self._callbacks_expected + 1, NAMED_MAX)
-        if not partner.in_flight[claim.action] and self._backlogs.get(claim.partner) == claim.action:
+        self._end_call(partner, claim.action)
+
+    async def _confirm(self, partner: Partner, claim: pb.Claim, callback: pb.QueryRequest) -> None:
+        if (report := await partner.carry_out(claim, math.inf)).outcome == pb.OUTCOME_SETTLED:
+            self._unreported.append(report)
+        else:
+            self._named[callback.SerializeToString()] = callback
+        self._end_call(partner, pb.ACTION_QUERY)
+
+    def _end_call(self, partner: Partner, action: int) -> None:
+        partner.in_flight[action] -= 1
+        if not partner.in_flight[action] and self._backlogs.get(partner.name) == action:
             self._has_room.set()
 
     async def report(self) -> None:
         """Report the oldest outcomes without claiming, and keep them if that fails."""
-        if batch := self._unreported[:BATCH_MAX]:
-            await self._call_leader("ReportOutcomes", pb.ReportOutcomesRequest(reports=batch))
+        if batch := self._unreported[: self._batch_max]:
+            await self._call_with_batch("ReportOutcomes", pb.ReportOutcomesRequest(reports=batch))
             del self._unreported[: len(batch)]
 
     def note_callback(self, query: pb.QueryRequest) -> bool:
-        """Remember to ask for a payment's status. Return False if too many requests are queued."""
+        """Query a payment's status, or have the leader offer that. Return False if too many requests are queued."""
+        partner = self.partners[query.partner]
         if len(self._named) >= NAMED_MAX:
             return False
-        self._named[query.SerializeToString()] = query
+        if (claim := partner.claim_for_callback(query)) is not None:
+            partner.in_flight[pb.ACTION_QUERY] += 1
+            self._start(self._confirm(partner, claim, query))
+        else:
+            self._named[query.SerializeToString()] = query
         return True
 
     async def request_queries(self) -> None:

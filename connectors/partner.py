@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import time
-from collections import Counter, deque
+from collections import Counter, OrderedDict, deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import cache
@@ -26,6 +27,8 @@ from kibubu_client.errors import NotAppliedError
 FAULTS_TO_OPEN = 5
 OPEN_S = 30.0
 QUERIES_AHEAD_S, QUERIES_AHEAD_MAX = 2.0, 400
+ACCEPTED_KEYS_MAX = 20_000  # two for each payment of the default backlog
+CALLBACK_RECENT_S = 5.0
 _log = logging.getLogger("kibubu.connectors")
 
 
@@ -72,6 +75,8 @@ class Partner:
         self._queries_max = (table.concurrency + 3) // 4
         self._querying = asyncio.Semaphore(self._queries_max)
         self._answer_times_s = deque[float](maxlen=QUERIES_AHEAD_MAX)  # of the latest queries
+        # The accepted sends that no callback or query has followed yet, by payment ID and by provider's reference.
+        self._accepted, self._callback_time_s = OrderedDict[bytes | str, pb.Claim](), -math.inf
         self._breaker = Breaker()
         self._results, self._seconds = cache(metrics.results.labels), cache(metrics.seconds.labels)
         metrics.breaker_open.labels(name).set_function(lambda: self._breaker.is_open)
@@ -83,19 +88,55 @@ class Partner:
         as many more are taken as the partner has answered in the last QUERIES_AHEAD_S. If `claims_max` is too small for
         both, sends get two thirds. With `prefers_queries` they keep a fifth, so that a backlog of sends is noticed.
         """
-        now_s, answered = self._clock(), self._answer_times_s
-        while answered and answered[0] < now_s - QUERIES_AHEAD_S:
-            answered.popleft()
-        queries = max(self._queries_max + len(answered) - self.in_flight[pb.ACTION_QUERY], 0)
+        now_s = self._clock()
+        queries = max(self._queries_ahead_max(now_s) - self.in_flight[pb.ACTION_QUERY], 0)
         sends = self._breaker.sends_max(self._concurrency, now_s) - self.in_flight[pb.ACTION_SEND]
         reserved = claims_max * 4 // 5 if prefers_queries else claims_max // 3
         sends = max(min(sends, claims_max - min(queries, reserved)), 0)
-        return pb.Capacity(partner=self.name, sends_max=sends, queries_max=min(queries, claims_max - sends))
+        return pb.Capacity(
+            partner=self.name, sends_max=sends, queries_max=min(queries, claims_max - sends),
+            has_callbacks=now_s < self._callback_time_s + CALLBACK_RECENT_S,
+        )  # fmt: skip
+
+    def _queries_ahead_max(self, now_s: float) -> int:
+        answered = self._answer_times_s
+        while answered and answered[0] < now_s - QUERIES_AHEAD_S:
+            answered.popleft()
+        return self._queries_max + len(answered)
+
+    def claim_for_callback(self, callback: pb.QueryRequest) -> pb.Claim | None:
+        """Return the query for a callback that confirms a send of this connector, or None to leave it to the leader.
+
+        Each send allows one such query, which bounds what forged callbacks can cause. Half of the room for queries is
+        left to the leader's claims.
+        """
+        claim, now_s = self._accepted.get(callback.payment_id or callback.provider_reference), self._clock()
+        if claim is None:
+            return None
+        self._forget(claim)
+        if callback.denies_delivery or 2 * self.in_flight[pb.ACTION_QUERY] >= self._queries_ahead_max(now_s):
+            return None
+        claim.action, self._callback_time_s = pb.ACTION_QUERY, now_s
+        return claim
+
+    def _remember(self, claim: pb.Claim, provider_reference: str) -> None:
+        claim.provider_reference = provider_reference
+        self._accepted[claim.payment_id] = self._accepted[provider_reference or claim.payment_id] = claim
+        while len(self._accepted) > ACCEPTED_KEYS_MAX:
+            self._accepted.popitem(last=False)
+
+    def _forget(self, claim: pb.Claim) -> None:
+        self._accepted.pop(claim.payment_id, None)
+        self._accepted.pop(claim.provider_reference, None)
 
     async def carry_out(self, claim: pb.Claim, lease_end_s: float) -> pb.Report:
         """Send the payment or query its status, and return the report. Any unexpected error gives UNKNOWN."""
         if claim.action == pb.ACTION_SEND:
-            return await self._carry_out(claim, lease_end_s)
+            report = await self._carry_out(claim, lease_end_s)
+            if report.outcome == pb.OUTCOME_ACCEPTED:
+                self._remember(claim, report.provider_reference)
+            return report
+        self._forget(claim)
         async with self._querying:
             if self._clock() >= lease_end_s:  # The leader offers the query again.
                 return Result(pb.OUTCOME_UNKNOWN, "").report(claim.payment_id, self.name)

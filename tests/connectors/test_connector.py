@@ -18,6 +18,7 @@ from connectors.simulator.airtime import AFRICAS_TALKING, RELOADLY
 from connectors.simulator.bank import BANK
 from connectors.simulator.bills import VTPASS
 from connectors.simulator.network import Reply, Scenario
+from kibubu_client.errors import NotAppliedError
 from kibubu_shared.process.tasks import cancel_all
 from node.products.rails.servicer import payments
 from node.products.rails.terms import BACKLOG_MAX_DEFAULT
@@ -175,6 +176,7 @@ async def test_queries_are_claimed_ahead_but_reach_the_provider_within_their_lim
     for number in range(1, 17):
         await rig.buy(AFRICAS_TALKING, number)
         await rig.work()
+    await rig.restart()  # The new connector leaves every callback to the leader.
     partner, running, at_once = rig.connector.partners["alpha"], set(), []
     query = partner.adapter.query
 
@@ -205,6 +207,7 @@ async def test_a_backlog_of_queries_gets_most_of_a_claim_until_sends_have_one_to
     for number in range(1, 41):
         await rig.buy(AFRICAS_TALKING, number)
         await rig.work()
+    await rig.restart()  # The new connector leaves every callback to the leader.
     await rig.network.advance()
     await rig.connector.request_queries()
     with patch.object(rig.connector, "_share_of", return_value=15):
@@ -297,6 +300,18 @@ async def test_a_backlog_is_sent_and_reported_through_a_leader_of_release_0_3_0(
     states = [await rig.state(1), await rig.state(2)]
     await cancel_all([running])
     assert states == [pb.STATE_ACCEPTED] * 2
+
+
+@pytest.mark.parametrize("failing", ["claim", "report"])
+async def test_calls_grow_to_the_leaders_limit_and_shrink_after_an_error(rig: Rig, failing: str) -> None:
+    await rig.buy(AFRICAS_TALKING, 1)
+    await rig.connector.claim()
+    await asyncio.gather(*rig.connector.calls)
+    assert sum(map(rig.connector._share_of, rig.connector.partners)) == payments.CLAIMS_MAX
+    rig.lose = "request"
+    with pytest.raises(NotAppliedError):
+        await getattr(rig.connector, failing)()
+    assert sum(map(rig.connector._share_of, rig.connector.partners)) == payments.BATCH_MAX
 
 
 async def test_outcomes_are_reported_after_the_claim_loop_has_failed(rig: Rig) -> None:

@@ -441,6 +441,13 @@ class LedgerDb:
         value = self._get("ended", number_key(reference))
         return value[0] if value else 0
 
+    def ended_among(self, references: Sequence[int]) -> set[int]:
+        if not references:
+            return set()
+        with self._env.begin(db=self._db["ended"]) as txn:
+            found = txn.cursor().getmulti([*map(number_key, references)])
+        return {int.from_bytes(key) for key, value in found if verified_value("ended", key, value)[0]}
+
     @contextmanager
     def snapshot(self) -> Iterator[Snapshot]:
         """Yield a consistent view of the database, which later writes do not affect.

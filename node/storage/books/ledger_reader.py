@@ -164,6 +164,12 @@ class LedgerReader:
                 return state
         return self._db.ended(reference)
 
+    def ended_among(self, references: Sequence[int]) -> set[int]:
+        """Return the references of those pending transfers that have ended, in at most one read transaction."""
+        memtables = self._memtables()
+        older = [one for one in references if one >> OFFSET_BITS not in memtables[0].batches]
+        return self._db.ended_among(older).union(*[memtable.ended.keys() & references for memtable in memtables])
+
     def account_by_handle(self, ledger: int, key: str, value: str) -> int:
         for memtable in self._memtables():
             number = memtable.handles.get((ledger, key, value))
@@ -331,6 +337,8 @@ class LedgerReader:
 
     def rules_at(self, position: int) -> int:
         """Return the rules version that was in force before this position."""
+        if (newest := self.document(ruleset.KIND, ruleset.KEY)) is not None and newest.position < position:
+            return ruleset.parse_version(newest.body)  # Every transaction asks for this.
         earlier = (one for one in self.document_versions(ruleset.KIND, ruleset.KEY) if one.position < position)
         return next((ruleset.parse_version(one.body) for one in earlier), ruleset.FIRST)
 

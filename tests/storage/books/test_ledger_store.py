@@ -147,6 +147,18 @@ def test_what_ended_long_ago_cannot_end_again(shelf: Shelf, place: str, end: str
 
 
 @pytest.mark.parametrize("place", PLACES)
+def test_ended_reservations_are_found_together_wherever_they_are(shelf: Shelf, place: str) -> None:
+    statuses(shelf.store, *[transfer(n, 1, 2, 10, flags=PENDING) for n in (1, 2, 3)])
+    statuses(shelf.store, transfer(11, flags=POST, pending_id=1))
+    shelf.move_to(place)
+    store = shelf.store
+    statuses(store, transfer(12, flags=VOID, pending_id=2), *[transfer(n, 1, 2, 10, flags=PENDING) for n in (4, 5)])
+    statuses(store, transfer(14, flags=POST, pending_id=4))
+    references = store.references(np.array([[n, 0] for n in range(1, 6)])).tolist()
+    assert store.ended_among(references) == {references[at] for at in (0, 1, 3)}
+
+
+@pytest.mark.parametrize("place", PLACES)
 def test_what_waits_can_end_wherever_it_is(shelf: Shelf, place: str) -> None:
     waiting = [transfer(n, 1, 2, 10 * n, flags=PENDING, timeout_s=60) for n in (1, 2, 3)]
     assert statuses(shelf.store, *waiting) == [0, 0, 0]

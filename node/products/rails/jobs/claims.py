@@ -12,7 +12,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from node.ledger.columns import AccountFlag, Column
-from node.products.rails.jobs.engine import BATCH_MAX, CONNECTOR, JOB, NODE, OutgoingEngine, shielded
+from node.products.rails.jobs.engine import CLAIMS_MAX, CONNECTOR, JOB, NODE, OutgoingEngine, shielded
 from node.products.rails.records import outgoing
 from node.products.rails.records.outgoing import PROGRESS, Outgoing, OutgoingState, Standing
 from node.products.rails.rules import booking, settling
@@ -57,6 +57,9 @@ class Claims:
         await self._engine.catch_up()
         if claim_id and not 0 < term == self._admission.ready_term:  # An empty response would end the retries.
             raise self._admission.not_leader()
+        for one in capacities:
+            if one.has_callbacks:
+                self._engine.schedule.expect_callbacks(one.partner, self._view.time_ns())
         senders = () if self._job.is_paused() else capacities
         if self._store.generation.position:
             senders = [one for one in senders if not self._engine.awaits_statement(one.partner)]
@@ -88,7 +91,7 @@ class Claims:
         Their intents are written again, so that the earlier attempt can no longer withdraw them. Stopped payments are
         left out but not refunded, because this call may be a late copy of one that the connector has acted on.
         """
-        if not (lost := self._engine.schedule.claimed_by({one.partner for one in senders}, claim_id)[:BATCH_MAX]):
+        if not (lost := self._engine.schedule.claimed_by({one.partner for one in senders}, claim_id)[:CLAIMS_MAX]):
             return []
         stopped = self._stopped_among(lost)
 
@@ -151,8 +154,8 @@ class Claims:
                 transaction.put(PROGRESS, payment.key, intended[-1].progress)
 
         has_repeat = restore and any(settling.is_repeat(store, one) for one in payments)
-        is_usual = not (stopped or has_repeat or any(map(store.pending_end, [one.reference for one in payments])))
-        if is_usual and await self._engine.advance(steps := [(one, sending(one)) for one in unsent]):
+        is_usual = not (stopped or has_repeat or store.ended_among([one.reference for one in payments]))
+        if unsent and is_usual and all(await self._engine.advance(steps := [(one, sending(one)) for one in unsent])):
             return [after for _, after in steps]
         self._engine.schedule.take_again(payments)  # A refused batch has queued them, but no other claim may take them.
         written, _ = await self._engine.write(CONNECTOR, payments, intend)

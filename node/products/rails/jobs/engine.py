@@ -39,7 +39,8 @@ from node.service.supervision import SET_ASIDE_S, Jobs
 from node.storage.books.ledger_store import StoredPayment
 
 _log = logging.getLogger("kibubu.service")
-BATCH_MAX = 200  # payments in one call or log entry
+BATCH_MAX = 200  # payments in one call or submission; their longest records must fit in a log entry
+CLAIMS_MAX = 500  # the claims, and the reports, in a connector's call; the call itself costs as much as 200 of them
 JOB, POLL_S = "partner-payments", 0.2
 OVERDUE_CHECK_NS = 5 * 10**9
 BOOKING_PAUSE_NS = 600 * 10**9  # after the ledger has refused a refund
@@ -49,6 +50,7 @@ _NOT_SENT = "not sent: no connector took it in time"
 _PROPOSAL_MARK, _REPORT_MARK = PROPOSAL.wire_name, waiting.REPORTED.encode()
 T = TypeVar("T")
 _Pending = Reserved | int  # a payment as the log shows it, or its ID
+_Steps = Sequence[tuple[Standing, Standing]]  # each payment's state before and after
 
 
 async def shielded(work: Awaitable[T]) -> T:
@@ -187,19 +189,13 @@ class OutgoingEngine:
         entry = self.schedule.entries.get(payment.payment_id)
         return entry.standing if entry is not None else outgoing.standing_of(self._store, payment)
 
-    async def advance(self, steps: Sequence[tuple[Standing, Standing]]) -> bool:
-        """Log each payment's step to its next state in one atomic group, and return whether the ledger accepted it."""
-        if not steps or self._store.rules < ATOMIC_GROUPS:
-            return False
-        transaction, term = Transaction(self._store, self._view.time_ns(), CONNECTOR), self._term
-        writes = [(before.payment.key, after.progress, before.version) for before, after in steps]
-        transaction.many = PROGRESS.put_all(writes, CONNECTOR)
-        ended = [after for _, after in steps if not after.is_reserved]
-        transaction.transfers = booking.pack_each_end(self._view, ended) if ended else b""
-        for one in ended:
-            booking.keep_results(transaction, one.payment, one.progress)
+    async def advance(self, *batches: _Steps) -> list[bool]:
+        """Log the steps of each batch of payments as one atomic group, and return whether the ledger accepted each."""
+        if not batches or self._store.rules < ATOMIC_GROUPS:
+            return [False] * len(batches)
+        term, transactions = self._term, [*map(self._transaction_of, batches)]
 
-        async def submit() -> bool:
+        async def submit(transaction: Transaction, steps: _Steps) -> bool:
             is_accepted = False
             try:
                 (is_accepted,), _ = await submit_each(self._admission, [transaction], term=term, may_wait=True)
@@ -211,7 +207,17 @@ class OutgoingEngine:
                     schedule.update(after if is_known else outgoing.standing_of(self._store, before.payment), now_ns)
             return is_accepted
 
-        return await shielded(submit())
+        return await shielded(asyncio.gather(*map(submit, transactions, batches)))
+
+    def _transaction_of(self, steps: _Steps) -> Transaction:
+        transaction = Transaction(self._store, self._view.time_ns(), CONNECTOR)
+        writes = [(before.payment.key, after.progress, before.version) for before, after in steps]
+        transaction.many = PROGRESS.put_all(writes, CONNECTOR)
+        ended = [after for _, after in steps if not after.is_reserved]
+        transaction.transfers = booking.pack_each_end(self._view, ended) if ended else b""
+        for one in ended:
+            booking.keep_results(transaction, one.payment, one.progress)
+        return transaction
 
     async def write(
         self, author: str, payments: Sequence[Outgoing], change: Callable[[Transaction, Outgoing], None]

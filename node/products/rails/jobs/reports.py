@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
+from itertools import compress
+from typing import TypeVar
 
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec.structs import replace
 
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import PaymentKind
-from node.products.rails.jobs.engine import CONFLICTS_MAX, CONNECTOR, JOB, OutgoingEngine
+from node.products.rails.jobs.engine import BATCH_MAX, CONFLICTS_MAX, CONNECTOR, JOB, OutgoingEngine
 from node.products.rails.records import outgoing
 from node.products.rails.records.outgoing import FOLLOW_UP, PROGRESS, Outgoing, OutgoingState, Standing
 from node.products.rails.rules import booking, settling
@@ -19,6 +21,11 @@ from node.service.rpc.errors import UnknownOutcomeError
 from node.service.supervision import Jobs
 
 _OPEN_OUTCOMES = (pb.OUTCOME_UNKNOWN, pb.OUTCOME_ACCEPTED)
+T = TypeVar("T")
+
+
+def _batches(items: Sequence[T]) -> list[Sequence[T]]:
+    return [items[first : first + BATCH_MAX] for first in range(0, len(items), BATCH_MAX)]
 
 
 class Reports:
@@ -42,7 +49,8 @@ class Reports:
         # Callers need the state after booking. An entry that has left the schedule still has it, which saves a read.
         entries = self._engine.schedule.entries_of(reported)
         done = await self._record_together([(entry.standing, reported[number][1]) for number, entry in entries.items()])
-        await self._record_singly({number: one for number, one in reported.items() if number not in done})
+        for batch in _batches([one for one in reported.items() if one[0] not in done]):
+            await self._record_singly(dict(batch))
         left, now_ns = self._engine.schedule.entries_of(reported), self._view.time_ns()
         for number, entry in left.items():
             self._engine.schedule.end_lease(entry, now_ns, is_answered=number in answered)
@@ -51,21 +59,26 @@ class Reports:
         standings = {number: entry.standing for number, entry in (entries | left).items()}
         return [None if one is None else standings.get(one.payment_id) or self._engine.standing(one) for one in found]
 
-    async def _record_together(self, reported: Iterable[tuple[Standing, list[pb.Report]]]) -> set[int]:
-        """Record the reports that are a sent payment's next step, and return the IDs of those payments."""
+    async def _record_together(self, reported: Sequence[tuple[Standing, list[pb.Report]]]) -> set[int]:
+        """Record the reports that are a sent payment's next steps, and return the IDs of those payments."""
+        ended = self._store.ended_among([one.payment.reference for one, _ in reported])  # unknown to the schedule
         steps, done, restore = [], set[int](), self._store.generation.position
         for before, own in reported:
             payment, is_open = before.payment, before.may_have_left and before.is_reserved and not before.needs_booking
-            if not is_open or len(own) > 1 or (restore and payment.kind == PaymentKind.SEND_TO_WALLET):
+            if not is_open or payment.reference in ended or (restore and payment.kind == PaymentKind.SEND_TO_WALLET):
                 continue
-            if self._store.pending_end(payment.reference):  # The schedule has not seen the reservation's end.
+            if len(own) > 1 and any(one.outcome not in _OPEN_OUTCOMES for one in own[:-1]):  # The rest are follow-ups.
                 continue
-            if (progress := outgoing.after_report(payment, before.progress, own[0])) != before.progress:
+            progress = before.progress
+            for report in own:
+                progress = outgoing.after_report(payment, progress, report)
+            if progress != before.progress:
                 steps.append((before, outgoing.advanced(before, progress)))
             elif 0 < before.version == PROGRESS.version(self._store, payment.key):
                 done.add(payment.payment_id)
-        if await self._engine.advance(steps):
-            done.update(one.payment.payment_id for one, _ in steps)
+        batches = _batches(steps)
+        for batch in compress(batches, await self._engine.advance(*batches)):
+            done.update([one.payment.payment_id for one, _ in batch])
         return done
 
     async def _record_singly(self, reported: dict[int, tuple[Outgoing, list[pb.Report]]]) -> None:

@@ -174,12 +174,15 @@ class OutgoingSchedule:
         An unknown reference is remembered, because a callback can overtake the report that names it.
         """
         if (entry := self._by_reference.get((partner, provider_reference))) is not None:
-            self._calls_back_until_ns[partner] = now_ns + CALLBACKS_RECENT_NS
+            self.expect_callbacks(partner, now_ns)
             return entry.standing.payment
         self._early[partner, provider_reference] = True
         if len(self._early) > EARLY_CALLBACKS_MAX:
             self._early.popitem(last=False)
         return None
+
+    def expect_callbacks(self, partner: str, now_ns: int) -> None:
+        self._calls_back_until_ns[partner] = now_ns + CALLBACKS_RECENT_NS
 
     def _plan_query(self, entry: Entry, time_ns: int, *, is_leased: bool) -> None:
         payment = entry.standing.payment

@@ -14,11 +14,12 @@ from kibubu.business.v1.keys_pb2 import RIGHT_READ
 from kibubu.rails.v1 import rails_pb2 as pb
 from kibubu.rails.v1 import rails_pb2_grpc
 
+from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import PaymentKind
 from node.products.rails.jobs import monitoring
 from node.products.rails.jobs.claims import Claims
 from node.products.rails.jobs.crediting import IncomingPayments
-from node.products.rails.jobs.engine import BATCH_MAX
+from node.products.rails.jobs.engine import BATCH_MAX, CLAIMS_MAX
 from node.products.rails.jobs.reports import Reports
 from node.products.rails.orders import OutgoingQuotes
 from node.products.rails.records import destinations
@@ -46,15 +47,17 @@ class ConnectorServicer(ProductServicer, rails_pb2_grpc.ConnectorServiceServicer
     @leader_only
     async def ClaimPayments(self, request: pb.ClaimPaymentsRequest, context: Any) -> pb.ClaimPaymentsResponse:
         check_count("capacities", len(request.capacities), PARTNERS_IN_CLAIM_MAX)
-        if (total := sum(one.sends_max + one.queries_max for one in request.capacities)) > BATCH_MAX:
-            raise InvalidRequestError(f"capacities: at most {BATCH_MAX} payments in one call, is {total}")
-        check_count("reports", len(request.reports), BATCH_MAX)
+        if (total := sum(one.sends_max + one.queries_max for one in request.capacities)) > CLAIMS_MAX:
+            raise InvalidRequestError(f"capacities: at most {CLAIMS_MAX} payments in one call, is {total}")
+        check_count("reports", len(request.reports), CLAIMS_MAX)
         if len(request.claim_id) not in (0, 16):
             raise InvalidRequestError(f"claim_id: must be empty or have 16 bytes, has {len(request.claim_id)}")
         claiming = self._claims.claim(request.capacities, request.claim_id.hex())
         reporting = self._try_report(request.reports)
         (sends, queries), is_reported = await asyncio.gather(claiming, reporting)
-        response = pb.ClaimPaymentsResponse(is_reported=is_reported)
+        # A retry may reach another node, and release 0.3.0 would refuse a larger call.
+        batch_max = CLAIMS_MAX if self._view.store.rules >= ATOMIC_GROUPS else BATCH_MAX
+        response = pb.ClaimPaymentsResponse(is_reported=is_reported, batch_max=batch_max)
         for action, standings in ((pb.ACTION_SEND, sends), (pb.ACTION_QUERY, queries)):
             for one in standings:
                 fill_claim(response.claims.add(), self._view, one, action)
@@ -72,7 +75,7 @@ class ConnectorServicer(ProductServicer, rails_pb2_grpc.ConnectorServiceServicer
 
     @leader_only
     async def ReportOutcomes(self, request: pb.ReportOutcomesRequest, context: Any) -> pb.ReportOutcomesResponse:
-        check_count("reports", len(request.reports), BATCH_MAX)
+        check_count("reports", len(request.reports), CLAIMS_MAX)
         check_count("balances", len(request.balances), PARTNERS_IN_CLAIM_MAX)
         await monitoring.recording_balances(self._view, request.balances).commit(self._admission)
         standings = await self._reports.report(request.reports)

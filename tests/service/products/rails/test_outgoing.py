@@ -24,7 +24,7 @@ from node.payments.plan import Leg, derived_id, pack_chain
 from node.payments.tariffs import DatedTariffs, tariff_of
 from node.products.airtime.jobs import AirtimeRunner, SimulatedProvider
 from node.products.rails import terms
-from node.products.rails.jobs.engine import BATCH_MAX
+from node.products.rails.jobs.engine import BATCH_MAX, CLAIMS_MAX
 from node.products.rails.jobs.monitoring import RailsMetrics
 from node.products.rails.records import outgoing
 from node.products.rails.rules.schedule import EARLY_CALLBACKS_MAX
@@ -273,6 +273,16 @@ async def test_accepted_payment_awaits_its_callback_only_while_callbacks_arrive(
     assert await sent.claim() == [(2, QUERY)]
 
 
+@pytest.mark.parametrize(("partner", "pause_s"), [("alpha", 16), ("beta", 2)])
+async def test_accepted_payment_awaits_its_callback_while_a_connector_handles_callbacks(sent, partner, pause_s):
+    await sent.call("ClaimPayments", "connector/a", capacities=[{"partner": partner, "has_callbacks": True}])
+    await sent.report(1, pb.OUTCOME_ACCEPTED, provider_reference="AT-1")
+    await sent.wait(pause_s - 1)
+    assert await sent.claim() == []
+    await sent.wait(1)
+    assert await sent.claim() == [(1, QUERY)]
+
+
 async def test_status_that_lags_behind_its_callback_is_soon_queried_again(sent):
     await sent.report(1, pb.OUTCOME_ACCEPTED, provider_reference="AT-1")
     await call_back(sent, "AT-1")
@@ -317,10 +327,10 @@ async def test_unanswered_queries_after_settlement_come_to_an_end(sent: Exchange
 @pytest.mark.parametrize(
     ("method", "fields"),
     [
-        ("ClaimPayments", {"capacities": [{"sends_max": BATCH_MAX, "queries_max": 1}]}),
+        ("ClaimPayments", {"capacities": [{"sends_max": CLAIMS_MAX, "queries_max": 1}]}),
         ("ClaimPayments", {"capacities": [{}] * (payments.PARTNERS_IN_CLAIM_MAX + 1)}),
-        ("ClaimPayments", {"reports": [{}] * (BATCH_MAX + 1)}),
-        ("ReportOutcomes", {"reports": [{}] * (BATCH_MAX + 1)}),
+        ("ClaimPayments", {"reports": [{}] * (CLAIMS_MAX + 1)}),
+        ("ReportOutcomes", {"reports": [{}] * (CLAIMS_MAX + 1)}),
         ("RequestQueries", {"queries": [{}] * (BATCH_MAX + 1)}),
     ],
 )

@@ -259,11 +259,11 @@ class ClaimPaymentsRequest(_message.Message):
     """
     @_builtins.property
     def capacities(self) -> _containers.RepeatedCompositeFieldContainer[Global___Capacity]:
-        """at most 64 partners, and 200 payments in total"""
+        """at most 64 partners, and `batch_max` payments in total"""
 
     @_builtins.property
     def reports(self) -> _containers.RepeatedCompositeFieldContainer[Global___Report]:
-        """at most 200, as in ReportOutcomes; they usually share a log entry with the claims"""
+        """as in ReportOutcomes; they usually share a log entry with the claims"""
 
     def __init__(
         self,
@@ -289,19 +289,23 @@ class Capacity(_message.Message):
     PARTNER_FIELD_NUMBER: _builtins.int
     SENDS_MAX_FIELD_NUMBER: _builtins.int
     QUERIES_MAX_FIELD_NUMBER: _builtins.int
+    HAS_CALLBACKS_FIELD_NUMBER: _builtins.int
     partner: _builtins.str
     sends_max: _builtins.int
     queries_max: _builtins.int
+    has_callbacks: _builtins.bool
+    """The connector has just acted on a callback of this partner by itself, so the leader's first queries can wait."""
     def __init__(
         self,
         *,
         partner: _builtins.str = ...,
         sends_max: _builtins.int = ...,
         queries_max: _builtins.int = ...,
+        has_callbacks: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["partner", b"partner", "queries_max", b"queries_max", "sends_max", b"sends_max"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["has_callbacks", b"has_callbacks", "partner", b"partner", "queries_max", b"queries_max", "sends_max", b"sends_max"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -315,8 +319,11 @@ class ClaimPaymentsResponse(_message.Message):
 
     CLAIMS_FIELD_NUMBER: _builtins.int
     IS_REPORTED_FIELD_NUMBER: _builtins.int
+    BATCH_MAX_FIELD_NUMBER: _builtins.int
     is_reported: _builtins.bool
     """If false, pass the reports to ReportOutcomes. Release 0.3.0 never sets it."""
+    batch_max: _builtins.int
+    """How many claims, and how many reports, the next calls may have. Assume 200 if it is 0, and after an error."""
     @_builtins.property
     def claims(self) -> _containers.RepeatedCompositeFieldContainer[Global___Claim]: ...
     def __init__(
@@ -324,10 +331,11 @@ class ClaimPaymentsResponse(_message.Message):
         *,
         claims: _abc.Iterable[Global___Claim] | None = ...,
         is_reported: _builtins.bool = ...,
+        batch_max: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["claims", b"claims", "is_reported", b"is_reported"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["batch_max", b"batch_max", "claims", b"claims", "is_reported", b"is_reported"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -525,7 +533,7 @@ class ReportOutcomesRequest(_message.Message):
     BALANCES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def reports(self) -> _containers.RepeatedCompositeFieldContainer[Global___Report]:
-        """at most 200"""
+        """at most `ClaimPaymentsResponse.batch_max`"""
 
     @_builtins.property
     def balances(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReportedBalance]:
