@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import math
 import secrets
 import time
 from collections import Counter
@@ -30,6 +29,7 @@ from kibubu_shared.process.tasks import cancel_all
 NAMED_MAX = 10_000
 POLL_S = 0.1
 BATCH_WAIT_S = 0.2  # for more work after less than a batch, because each call costs the cluster a round of Raft
+OWN_QUERY_WAIT_S = 5.0  # for its turn at the provider; after that, the leader gets the callback
 IDLE_CLAIMS = 6  # what a partner may get in one call if it had no work in the last one
 PAUSE_S = 1.0  # after the leader could not be reached
 STOP_GRACE_S = 30.0
@@ -187,7 +187,9 @@ class Connector:
         self._end_call(partner, claim.action)
 
     async def _confirm(self, partner: Partner, claim: pb.Claim, callback: pb.QueryRequest) -> None:
-        if (report := await partner.carry_out(claim, math.inf)).outcome == pb.OUTCOME_SETTLED:
+        report = await partner.carry_out(claim, self._clock() + OWN_QUERY_WAIT_S)
+        if report.outcome == pb.OUTCOME_SETTLED:
+            report.is_unclaimed = True
             self._unreported.append(report)
         else:
             self._named[callback.SerializeToString()] = callback
@@ -209,7 +211,8 @@ class Connector:
         partner = self.partners[query.partner]
         if len(self._named) >= NAMED_MAX:
             return False
-        if (claim := partner.claim_for_callback(query)) is not None:
+        may_query = self._batch_max > BATCH_MAX and not self._is_stopping  # See `Report.is_unclaimed`.
+        if may_query and (claim := partner.claim_for_callback(query)) is not None:
             partner.in_flight[pb.ACTION_QUERY] += 1
             self._start(self._confirm(partner, claim, query))
         else:

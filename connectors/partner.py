@@ -119,7 +119,8 @@ class Partner:
         claim.action, self._callback_time_s = pb.ACTION_QUERY, now_s
         return claim
 
-    def _remember(self, claim: pb.Claim, provider_reference: str) -> None:
+    def _remember(self, sent: pb.Claim, provider_reference: str) -> None:
+        (claim := pb.Claim()).CopyFrom(sent)  # The original would keep its whole response in memory.
         claim.provider_reference = provider_reference
         self._accepted[claim.payment_id] = self._accepted[provider_reference or claim.payment_id] = claim
         while len(self._accepted) > ACCEPTED_KEYS_MAX:

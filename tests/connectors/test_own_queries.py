@@ -6,9 +6,12 @@ from unittest.mock import AsyncMock, patch
 import pytest
 from kibubu.rails.v1 import rails_pb2 as pb
 
+from connectors.connector import OWN_QUERY_WAIT_S
 from connectors.partner import CALLBACK_RECENT_S
 from connectors.simulator.airtime import AFRICAS_TALKING, RELOADLY
 from connectors.simulator.bills import VTPASS
+from connectors.simulator.network import Reply, Scenario
+from node.ledger import ruleset
 from tests.connectors.rig import PARTNER_OF
 from tests.service.products.rails.exchange import raw
 
@@ -50,7 +53,8 @@ async def test_acceptance_and_delivery_in_one_call_are_one_write_with_the_discou
     await asyncio.gather(*rig.connector.calls)
     await rig.network.advance()
     before = rig.exchange.node.proposed
-    await without_claims(rig)
+    with patch.object(rig.exchange.engine, "write", side_effect=AssertionError("written singly")):
+        await without_claims(rig)
     shown = await rig.exchange.shown(1)
     assert (shown.state, shown.discount_minor, rig.exchange.node.proposed) == (pb.STATE_SETTLED, 200, before + 1)
 
@@ -81,6 +85,43 @@ async def test_callback_that_denies_a_delivery_goes_to_the_leader(rig):
     assert not rig.connector.calls
     await rig.connector.request_queries()
     assert await rig.exchange.claim() == [(1, pb.ACTION_QUERY)]
+
+
+@pytest.mark.parametrize("is_claimed", [False, True])
+async def test_reversal_that_overtakes_the_report_of_a_delivery_is_refunded(rig, is_claimed):
+    rig.network.script = lambda _: (Scenario.REVERSE, Reply.NORMAL)
+    await accepted(rig, RELOADLY)
+    for _ in range(2):  # the delivery and the reversal
+        await rig.network.advance()
+        await asyncio.gather(*rig.connector.calls)
+    await rig.connector.request_queries()
+    if is_claimed:  # by a connector that dies
+        assert await rig.exchange.claim("beta") == [(1, pb.ACTION_QUERY)]
+    await rig.connector.report()
+    assert await rig.state(1) == pb.STATE_SETTLED
+    await rig.run_to_the_end()
+    assert (await rig.state(1), rig.money()) == (pb.STATE_REVERSED, (0, 0))
+
+
+async def test_callbacks_go_to_the_leader_while_an_older_node_can_lead(rig):
+    rig.exchange.node.put_rules(ruleset.SAFEGUARDS)
+    await accepted(rig)
+    call_back(rig)
+    assert not rig.connector.calls
+
+
+async def test_callback_goes_to_the_leader_if_its_query_waits_too_long(rig):
+    await accepted(rig)
+    partner = rig.connector.partners["alpha"]
+    partner._querying = asyncio.Semaphore(0)
+    call_back(rig)
+    await asyncio.sleep(0)
+    rig.exchange.leader.now_ns += int(OWN_QUERY_WAIT_S + 1) * 10**9
+    partner._querying.release()
+    with patch.object(partner.adapter, "query", AsyncMock()) as query:
+        await without_claims(rig)
+    await rig.connector.request_queries()
+    assert (query.call_count, await rig.exchange.claim()) == (0, [(1, pb.ACTION_QUERY)])
 
 
 async def test_callbacks_leave_half_of_the_room_for_queries_to_the_leader(rig):

@@ -44,7 +44,7 @@ class Reports:
         for payment, report in zip(found, reports, strict=True):
             if payment is not None:
                 reported.setdefault(payment.payment_id, (payment, []))[1].append(report)
-                if report.outcome not in _OPEN_OUTCOMES:
+                if report.outcome not in _OPEN_OUTCOMES and not report.is_unclaimed:
                     answered.add(payment.payment_id)
         # Callers need the state after booking. An entry that has left the schedule still has it, which saves a read.
         entries = self._engine.schedule.entries_of(reported)

@@ -4,7 +4,9 @@ import pytest
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from node.ledger import ruleset
+from node.ledger.entry import COMMANDS_BYTES_MAX
 from node.products.rails.jobs.engine import BATCH_MAX, CLAIMS_MAX
+from node.service.rpc.auth import MESSAGE_BYTES_MAX
 from tests.service.products.rails.exchange import Exchange, raw
 
 NUMBERS = range(1, CLAIMS_MAX + 1)
@@ -36,14 +38,15 @@ async def test_retry_of_a_full_claim_gets_every_send_from_the_next_leader(claime
 
 
 @pytest.mark.parametrize("is_batch_refused", [False, True])
-async def test_full_call_of_the_longest_reports_is_recorded(claimed, monkeypatch, is_batch_refused):
+async def test_largest_call_of_reports_is_recorded(claimed, monkeypatch, is_batch_refused):
     async def refuse(*batches):
         return [False] * len(batches)
 
     if is_batch_refused:
         monkeypatch.setattr(claimed.engine, "advance", refuse)
-    texts = {"provider_reference": WIDE * 100, "detail": WIDE * 200, "memo": WIDE * 100, "tokens": [WIDE * 40] * 4}
+    texts = {"provider_reference": WIDE * 100, "detail": WIDE * 200, "memo": WIDE * 80, "tokens": [WIDE * 40] * 4}
     reports = [{"payment_id": raw(one), "partner": "alpha", "outcome": pb.OUTCOME_SETTLED, **texts} for one in NUMBERS]
+    assert COMMANDS_BYTES_MAX < pb.ReportOutcomesRequest(reports=reports).ByteSize() <= MESSAGE_BYTES_MAX
     response = await claimed.call("ReportOutcomes", "connector/a", reports=reports)
     assert response.states == [pb.STATE_SETTLED] * CLAIMS_MAX
     assert claimed.money() == (CLAIMS_MAX * AMOUNT_MINOR,) * 2

@@ -598,6 +598,7 @@ class Report(_message.Message):
     RETURNED_MINOR_FIELD_NUMBER: _builtins.int
     RETURNED_CURRENCY_FIELD_NUMBER: _builtins.int
     IS_INCOMPLETE_FIELD_NUMBER: _builtins.int
+    IS_UNCLAIMED_FIELD_NUMBER: _builtins.int
     payment_id: _builtins.bytes
     partner: _builtins.str
     """a report about another partner's payment is ignored"""
@@ -625,6 +626,10 @@ class Report(_message.Message):
     """With OUTCOME_ACCEPTED: the partner has charged for a delivery that lacks its token or a part of its amount. The
     payment goes to review at once, even if it was refunded.
     """
+    is_unclaimed: _builtins.bool
+    """The connector made this query without a claim, so it does not answer a query that a callback has requested. Make
+    such queries only while `batch_max` is above 200, because release 0.3.0 ignores this field.
+    """
     @_builtins.property
     def tokens(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """With OUTCOME_SETTLED: the prepaid tokens, in the order in which the customer must enter them. At most 4 are kept,
@@ -646,10 +651,11 @@ class Report(_message.Message):
         returned_minor: _builtins.int = ...,
         returned_currency: _builtins.str = ...,
         is_incomplete: _builtins.bool = ...,
+        is_unclaimed: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["detail", b"detail", "discount_minor", b"discount_minor", "is_incomplete", b"is_incomplete", "memo", b"memo", "outcome", b"outcome", "partner", b"partner", "payment_id", b"payment_id", "provider_reference", b"provider_reference", "returned_currency", b"returned_currency", "returned_minor", b"returned_minor", "tokens", b"tokens", "units", b"units"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["detail", b"detail", "discount_minor", b"discount_minor", "is_incomplete", b"is_incomplete", "is_unclaimed", b"is_unclaimed", "memo", b"memo", "outcome", b"outcome", "partner", b"partner", "payment_id", b"payment_id", "provider_reference", b"provider_reference", "returned_currency", b"returned_currency", "returned_minor", b"returned_minor", "tokens", b"tokens", "units", b"units"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
