@@ -29,7 +29,7 @@ from kibubu_shared.process.tasks import cancel_all
 NAMED_MAX = 10_000
 POLL_S = 0.1
 BATCH_WAIT_S = 0.2  # for more work after less than a batch, because each call costs the cluster a round of Raft
-OWN_QUERY_WAIT_S = 5.0  # for its turn at the provider; after that, the leader gets the callback
+OWN_QUERY_WAIT_S = 5.0  # If a query without a claim has not started by then, the leader gets its callback.
 IDLE_CLAIMS = 6  # what a partner may get in one call if it had no work in the last one
 PAUSE_S = 1.0  # after the leader could not be reached
 STOP_GRACE_S = 30.0
@@ -214,6 +214,7 @@ class Connector:
         may_query = self._batch_max > BATCH_MAX and not self._is_stopping  # See `Report.is_unclaimed`.
         if may_query and (claim := partner.claim_for_callback(query)) is not None:
             partner.in_flight[pb.ACTION_QUERY] += 1
+            self._callbacks_expected = max(self._callbacks_expected - 1, 0)
             self._start(self._confirm(partner, claim, query))
         else:
             self._named[query.SerializeToString()] = query

@@ -41,7 +41,7 @@ async def test_confirmed_send_is_settled_without_a_claim(rig, provider):
     await rig.network.advance()
     await without_claims(rig)
     assert (await rig.state(1), partner.capacity(10).has_callbacks) == (pb.STATE_SETTLED, True)
-    assert not partner.in_flight.total()
+    assert (partner.in_flight.total(), rig.connector._callbacks_expected) == (0, 0)
     await rig.exchange.wait(CALLBACK_RECENT_S)
     assert not partner.capacity(10).has_callbacks
 

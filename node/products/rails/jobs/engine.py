@@ -40,7 +40,7 @@ from node.storage.books.ledger_store import StoredPayment
 
 _log = logging.getLogger("kibubu.service")
 BATCH_MAX = 200  # payments in one call or submission; their longest records must fit in a log entry
-CLAIMS_MAX = 500  # the claims, and the reports, in a connector's call; the call itself costs as much as 200 of them
+CLAIMS_MAX = 500  # the claims, and the reports, in a connector's call; each call has a high fixed cost
 JOB, POLL_S = "partner-payments", 0.2
 OVERDUE_CHECK_NS = 5 * 10**9
 BOOKING_PAUSE_NS = 600 * 10**9  # after the ledger has refused a refund

@@ -61,7 +61,8 @@ class Reports:
 
     async def _record_together(self, reported: Sequence[tuple[Standing, list[pb.Report]]]) -> set[int]:
         """Record the reports that are a sent payment's next steps, and return the IDs of those payments."""
-        ended = self._store.ended_among([one.payment.reference for one, _ in reported])  # unknown to the schedule
+        # The schedule may not have seen the end of these reservations yet.
+        ended = self._store.ended_among([one.payment.reference for one, _ in reported])
         steps, done, restore = [], set[int](), self._store.generation.position
         for before, own in reported:
             payment, is_open = before.payment, before.may_have_left and before.is_reserved and not before.needs_booking
