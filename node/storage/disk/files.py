@@ -165,6 +165,7 @@ class SystemFolder:
                 file.write([memoryview(_ZEROS)[: size - offset]], offset)
                 if offset + len(_ZEROS) < size:
                     os.fdatasync(descriptor)
+                    file.forget()  # The next piece then reuses these pages of memory.
             os.fsync(descriptor)
             file.forget()
         except BaseException:
