@@ -11,6 +11,7 @@ import threading
 import weakref
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -86,7 +87,7 @@ class TlsSource:
     def signers(self) -> list[x509.Certificate]:
         """Return the trusted CAs that signed the current certificate. Raise ValueError if a file cannot be parsed."""
         pems = self.pems
-        return signers_of(x509.load_pem_x509_certificates(pems.cert), x509.load_pem_x509_certificates(pems.ca))
+        return [*_signers_in(pems.cert, pems.ca)]
 
     def authorities(self) -> dict[str, bool]:
         """Return the ID of each trusted CA, mapped to whether that CA signed the current certificate."""
@@ -113,6 +114,11 @@ class TlsSource:
             signers = signers_of(chain, x509.load_pem_x509_certificates(self.pems.ca))
             caller = callers[pem] = caller_id("/".join(holder_of(chain[0]))), set(map(authority_id, signers))
         return self._has_dropped and not caller[1]
+
+
+@lru_cache(maxsize=4)  # Each scrape of the metrics asks, and verifying a signature is slow.
+def _signers_in(cert: bytes, ca: bytes) -> tuple[x509.Certificate, ...]:
+    return tuple(signers_of(x509.load_pem_x509_certificates(cert), x509.load_pem_x509_certificates(ca)))
 
 
 def _ids_in(ca: bytes) -> set[str]:
