@@ -28,7 +28,7 @@ FAULTS_TO_OPEN = 5
 OPEN_S = 30.0
 QUERIES_AHEAD_S, QUERIES_AHEAD_MAX = 2.0, 400
 ACCEPTED_KEYS_MAX = 20_000  # two for each payment of the default backlog
-CALLBACK_RECENT_S = 5.0  # how long after a callback a claim sets `Capacity.has_callbacks`
+CALLBACK_RECENT_S = 5.0  # how long `Capacity.has_callbacks` stays set after a callback starts a query here
 _log = logging.getLogger("kibubu.connectors")
 
 

@@ -116,7 +116,7 @@ class TlsSource:
         return self._has_dropped and not caller[1]
 
 
-@lru_cache(maxsize=4)  # Each scrape of the metrics asks, and verifying a signature is slow.
+@lru_cache(maxsize=4)  # Each metrics scrape calls this twice, and verifying a signature is slow.
 def _signers_in(cert: bytes, ca: bytes) -> tuple[x509.Certificate, ...]:
     return tuple(signers_of(x509.load_pem_x509_certificates(cert), x509.load_pem_x509_certificates(ca)))
 

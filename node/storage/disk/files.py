@@ -165,7 +165,7 @@ class SystemFolder:
                 file.write([memoryview(_ZEROS)[: size - offset]], offset)
                 if offset + len(_ZEROS) < size:
                     os.fdatasync(descriptor)
-                    file.forget()  # The next piece then reuses these pages of memory.
+                    file.forget()  # The next piece can reuse these pages; new ones are slow on some virtual machines.
             os.fsync(descriptor)
             file.forget()
         except BaseException:
