@@ -92,7 +92,7 @@ class PaymentPipeline:
         self._pacer = Pacer(lambda: len(self._queue.ready) + len(self._inbox), self._start_batch)
         self._batches: set[asyncio.Task[None]] = set()
         self._payee_checks: set[asyncio.Task[None]] = set()
-        admission.undecided_payments = lambda: self.queue_length - len(self._payee_checks)
+        admission.undecided_payments = lambda: self.queue_length - len(self._payee_checks) + self._pacer.expected
 
     @property
     def queue_length(self) -> int:

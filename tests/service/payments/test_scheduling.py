@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from node.service.payments import scheduling
-from node.service.payments.scheduling import BATCHES_IN_FLIGHT_MAX, WORTH_A_BATCH, Pacer
+from node.service.payments.scheduling import BATCHES_IN_FLIGHT_MAX, CROWD_PAYMENTS_MIN, WORTH_A_BATCH, Pacer
 
 
 class Queue:
@@ -83,3 +83,57 @@ async def test_who_comes_while_a_round_is_made_waits_for_it(queue: Queue) -> Non
     await queue.arrive(5)
     await queue.arrive(0)
     assert queue.rounds == [5]
+
+
+@pytest.fixture
+async def pass_time(monkeypatch):
+    """Stop the event loop's clock, and return a function that advances it and runs what is then due."""
+    now_s = [1_000.0]
+    monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: now_s[0])
+
+    async def advance(seconds):
+        now_s[0] += seconds
+        for _ in range(3):
+            await asyncio.sleep(0)
+
+    return advance
+
+
+async def run_round(queue, pass_time, size, seconds, *, arriving):
+    await queue.arrive(size)
+    await queue.arrive(arriving)
+    await pass_time(seconds)
+    await queue.end()
+
+
+async def test_payments_behind_a_large_round_wait_for_half_of_its_callers(queue, pass_time):
+    await run_round(queue, pass_time, 100, 1, arriving=70)
+    await queue.arrive(49)
+    assert (queue.rounds, queue.pace.expected) == ([100], 1)
+    await queue.arrive(1)
+    assert (queue.rounds, queue.pace.expected) == ([100, 120], 0)
+
+
+@pytest.mark.parametrize(("round_s", "wait_s"), [(1, 2), (3_000, 3_600)])
+@pytest.mark.parametrize("is_later", [False, True])
+async def test_callers_who_do_not_return_are_awaited_for_a_limited_time(queue, pass_time, round_s, wait_s, is_later):
+    await run_round(queue, pass_time, 100, round_s, arriving=int(not is_later))
+    await pass_time(wait_s - 0.5)
+    await queue.arrive(int(is_later))
+    assert queue.rounds == [100]
+    await pass_time(1)
+    assert (queue.rounds, queue.pace.expected) == ([100, 1], 0)
+
+
+@pytest.mark.parametrize(("size", "arriving"), [(CROWD_PAYMENTS_MIN - 1, 1), (100 * WORTH_A_BATCH, WORTH_A_BATCH - 1)])
+async def test_nobody_is_awaited_after_a_small_round_or_for_a_full_one(queue, pass_time, size, arriving):
+    await run_round(queue, pass_time, size, 1, arriving=arriving)
+    await queue.arrive(1)
+    assert len(queue.rounds) == 2
+
+
+async def test_a_payment_after_a_pause_starts_at_once(queue, pass_time):
+    await run_round(queue, pass_time, 100, 1, arriving=0)
+    await pass_time(2)
+    await run_round(queue, pass_time, 1, 1, arriving=1)
+    assert queue.rounds == [100, 1, 1]
