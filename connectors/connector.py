@@ -190,6 +190,7 @@ class Connector:
         report = await partner.carry_out(claim, self._clock() + OWN_QUERY_WAIT_S)
         if report.outcome == pb.OUTCOME_SETTLED:
             report.is_unclaimed = True
+            self._callbacks_expected = max(self._callbacks_expected - 1, 0)
             self._unreported.append(report)
         else:
             self._named[callback.SerializeToString()] = callback
@@ -214,7 +215,6 @@ class Connector:
         may_query = self._batch_max > BATCH_MAX and not self._is_stopping  # See `Report.is_unclaimed`.
         if may_query and (claim := partner.claim_for_callback(query)) is not None:
             partner.in_flight[pb.ACTION_QUERY] += 1
-            self._callbacks_expected = max(self._callbacks_expected - 1, 0)
             self._start(self._confirm(partner, claim, query))
         else:
             self._named[query.SerializeToString()] = query

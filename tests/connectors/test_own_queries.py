@@ -74,7 +74,7 @@ async def test_callback_goes_to_the_leader_if_the_query_finds_no_delivery(rig):
     with patch.object(rig.connector.partners["alpha"].adapter, "query", AsyncMock(side_effect=TimeoutError)):
         await rig.network.advance()
         await without_claims(rig)
-    assert await rig.state(1) == pb.STATE_ACCEPTED
+    assert (await rig.state(1), rig.connector._callbacks_expected) == (pb.STATE_ACCEPTED, 1)
     await rig.work()
     assert await rig.state(1) == pb.STATE_SETTLED
 
