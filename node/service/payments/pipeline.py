@@ -89,7 +89,7 @@ class PaymentPipeline:
         self._inbox, self._queue = Inbox(), PaymentQueue(metrics)
         self.claims = self._queue.claims
         self._other_pins: dict[int, list[tuple[Order, str, Listener, int]]] = {}  # Retries of undecided IDs.
-        self._pacer = Pacer(lambda: len(self._queue.ready) + len(self._inbox), self._start_batch)
+        self._pacer = Pacer(lambda: len(self._queue.ready) + len(self._inbox), self._start_batch, admission.wake)
         self._batches: set[asyncio.Task[None]] = set()
         self._payee_checks: set[asyncio.Task[None]] = set()
         admission.undecided_payments = lambda: self.queue_length - len(self._payee_checks) + self._pacer.expected
@@ -229,8 +229,8 @@ class PaymentPipeline:
         else:
             call.put(index, original)
 
-    def _start_batch(self) -> bool:
-        """Start a micro-batch. Ready orders and new requests each get a share of it, so that neither starves."""
+    def _start_batch(self) -> int:
+        """Start a micro-batch and return its size. Ready orders and new requests share it, so that neither starves."""
         ready = self._queue.ready
         size_max = TAXED_PAYMENTS_IN_SCORE_MAX if self._view.tariffs.has_taxes else PAYMENTS_IN_SCORE_MAX
         requests, callers = self._inbox.take(max(size_max - len(ready), PAYMENTS_IN_CALL_MAX))  # Any call fits.
@@ -240,7 +240,7 @@ class PaymentPipeline:
             self._add_requests(requests, callers, batch)
         if batch:
             self._start(self._run_batch(batch, watch, self._pacer.ended), self._batches)
-        return bool(batch)
+        return len(batch)
 
     def _add_requests(
         self, requests: Sequence[Incoming], callers: Sequence[tuple[Call, int]], batch: list[QueuedPayment]

@@ -23,8 +23,8 @@ from node.service.rpc.metrics import NodeMetrics
 BATCHES_IN_FLIGHT_MAX = 3  # One is being scored, one is being replicated, and the next one collects payments.
 WORTH_A_BATCH = 256  # This many waiting payments, for each micro-batch in flight, start another one at once.
 GATHERING_S_MAX = 0.06
-CROWD_PAYMENTS_MIN = 32  # After this many outcomes, more payments are expected.
-CROWD_WAIT_ROUNDS = 2  # They are awaited this many times as long as those outcomes took.
+CROWD_PAYMENTS_MIN = 32  # After micro-batches of this many payments, their callers are expected back.
+CROWD_WAIT_ROUNDS = 2  # The wait for them, as a multiple of the duration of those micro-batches.
 
 
 class Inbox:
@@ -183,63 +183,66 @@ class Pacer:
 
     Callers who get their outcomes together also return together. The few payments that collected meanwhile would start
     a small micro-batch just before them, and the two groups would never join. So after a large micro-batch, the next
-    one waits for half as many new payments, but again no longer than GATHERING_S_MAX.
+    one waits briefly for half as many new payments. `on_time_out` is called if they do not come.
 
-    `waiting` returns the number of waiting payments. `begin` takes them and returns whether it started a micro-batch.
-    The owner calls `ended` once for each micro-batch that was started.
+    `waiting` returns the number of waiting payments. `begin` takes them and returns the size of the micro-batch that it
+    started, or 0. The owner calls `ended` once for each micro-batch that was started.
     """
 
-    def __init__(self, waiting: Callable[[], int], begin: Callable[[], bool]) -> None:
-        self._waiting, self._begin = waiting, begin
+    def __init__(self, waiting: Callable[[], int], begin: Callable[[], int], on_time_out: Callable[[], None]) -> None:
+        self._waiting, self._begin, self._on_time_out = waiting, begin, on_time_out
         self._loop = asyncio.get_running_loop()
-        self._in_flight = 0
+        self._in_flight = self._wanted = 0
         self._is_due = self._is_late = False
-        self._gathering: asyncio.TimerHandle | None = None
+        self._timer: asyncio.TimerHandle | None = None
         self._began_s, self._taken = 0.0, 0  # since the last moment without a micro-batch in flight
-        self._wanted, self._wanted_until_s = 0, 0.0
 
     @property
     def expected(self) -> int:
         """The number of payments that have not arrived yet, and for which the next micro-batch waits."""
-        return max(self._wanted - self._waiting(), 0) if self._loop.time() < self._wanted_until_s else 0
+        return max(self._wanted - self._waiting(), 0)
 
     def wake(self) -> None:
         """Start or schedule a micro-batch. Call this whenever the number of waiting payments has grown."""
         if self._is_due or self._in_flight >= BATCHES_IN_FLIGHT_MAX or not (waiting := self._waiting()):
             return
-        if self._is_late or (waiting >= WORTH_A_BATCH * self._in_flight and not self.expected):
+        if self._is_late or waiting >= max(WORTH_A_BATCH * self._in_flight, self._wanted):
             self._is_due = True
             self._loop.call_soon(self._start)  # The delay lets payments that arrived together share a micro-batch.
-        elif self._gathering is None:
-            end_s = self._loop.time() + GATHERING_S_MAX if self._in_flight else self._wanted_until_s
-            self._gathering = self._loop.call_at(end_s, self._late)
+        elif self._timer is None:
+            self._timer = self._loop.call_later(GATHERING_S_MAX, self._late)
 
     def ended(self) -> None:
         self._in_flight -= 1
         if not self._in_flight and self._taken >= CROWD_PAYMENTS_MIN:
-            now_s = self._loop.time()
+            self._stop_waiting()
             self._wanted = min(self._waiting() + self._taken // 2, WORTH_A_BATCH)
-            self._wanted_until_s = now_s + min((now_s - self._began_s) * CROWD_WAIT_ROUNDS, GATHERING_S_MAX)
-            self._stop_timer()
+            wait_s = min((self._loop.time() - self._began_s) * CROWD_WAIT_ROUNDS, GATHERING_S_MAX)
+            self._timer = self._loop.call_later(wait_s, self._time_out)
         self.wake()
 
     def _late(self) -> None:
         self._is_late = True
         self.wake()
 
-    def _stop_timer(self) -> None:
-        if self._gathering is not None:
-            self._gathering.cancel()
-            self._gathering = None
+    def _time_out(self) -> None:
+        self._stop_waiting()
+        self.wake()
+        self._on_time_out()
+
+    def _stop_waiting(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer, self._wanted = None, 0
 
     def _start(self) -> None:
-        self._stop_timer()
+        self._stop_waiting()
         if not self._in_flight:
             self._began_s, self._taken = self._loop.time(), 0
-        self._taken += self._waiting()
-        self._wanted = 0
         try:
-            self._in_flight += self._begin()  # `_is_due` stays set, because `begin` may call `wake`.
+            size = self._begin()  # `_is_due` stays set, because `begin` may call `wake`.
         finally:
             self._is_due = self._is_late = False
+        self._in_flight += size > 0
+        self._taken += size
         self.wake()

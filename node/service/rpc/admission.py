@@ -145,7 +145,7 @@ class Admission:
         self._audit = AuditWriter(lambda: self.ready_term)
         self.revocations = Revocations(lambda: [one.revokes for one in chain(*self._proposed.values(), self._waiting)])
         self.on_applied: Callable[[], None] = lambda: None  # called after each entry proposed here has been applied
-        self.undecided_payments: Callable[[], int] = lambda: 0  # includes the payments that are already proposed
+        self.undecided_payments: Callable[[], int] = lambda: 0  # includes proposed and expected payments
 
     @property
     def queue_length(self) -> int:

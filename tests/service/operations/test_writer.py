@@ -23,6 +23,7 @@ from node.service.operations import stored, writer
 from node.service.operations.lifecycle import SPENDING
 from node.service.operations.stored import OPERATION
 from node.service.operations.writer import OpenOperations
+from node.service.payments import scheduling
 from node.service.rpc import admission
 from node.service.rpc.errors import NotAppliedError, ServiceError
 from tests.service.leader import Check
@@ -217,6 +218,22 @@ async def test_submission_waits_for_a_payment_on_its_way(shop: Shop, monkeypatch
     stored_at = OPERATION.at(shop.store, submitted.operation.operation_id, 1).position
     assert stored_at == position + 1
     assert paid.position == stored_at if is_logged else isinstance(paid, NotAppliedError)
+
+
+async def test_submission_waits_for_expected_payments_until_they_are_given_up(shop: Shop, monkeypatch) -> None:
+    asked = await shop.submit_all([shop.submission(pay(one, shop.till)) for one in (shop.customer, shop.friend)])
+    for name, value in ("CROWD_PAYMENTS_MIN", 2), ("WORTH_A_BATCH", 256), ("CROWD_WAIT_ROUNDS", 10**9):
+        monkeypatch.setattr(scheduling, name, value)
+    monkeypatch.setattr(scheduling, "GATHERING_S_MAX", 3_600)
+    monkeypatch.setattr(admission, "PAYMENTS_AWAITED_MIN", 1)
+    monkeypatch.setattr(admission, "PAYMENTS_AWAITED_S", 60)
+    await asyncio.gather(*(shop.enter_pin(one.operation) for one in asked))
+    position, submitted = shop.store.applied_position, asyncio.create_task(shop.submit(pay(shop.friend, shop.till)))
+    for _ in range(50):
+        await asyncio.sleep(0)
+    assert shop.store.applied_position == position
+    shop.leader.pipeline._pacer._time_out()
+    assert (await asyncio.wait_for(submitted, 30)).operation.operation_id
 
 
 async def test_unreadable_name_fails_only_its_own_submission(shop: Shop, monkeypatch) -> None:

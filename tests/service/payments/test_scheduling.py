@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
@@ -12,14 +13,14 @@ from node.service.payments.scheduling import BATCHES_IN_FLIGHT_MAX, CROWD_PAYMEN
 
 class Queue:
     def __init__(self) -> None:
-        self.waiting, self.rounds, self.need_a_round = 0, [], True
-        self.pace = Pacer(lambda: self.waiting, self._begin)
+        self.waiting, self.rounds, self.need_a_round, self.timed_out = 0, [], True, Mock()
+        self.pace = Pacer(lambda: self.waiting, self._begin, self.timed_out)
 
-    def _begin(self) -> bool:
+    def _begin(self) -> int:
         if self.need_a_round:
             self.rounds.append(self.waiting)
         self.waiting = 0
-        return self.need_a_round
+        return self.rounds[-1] if self.need_a_round else 0
 
     async def arrive(self, count: int) -> None:
         self.waiting += count
@@ -73,13 +74,13 @@ async def test_what_is_answered_without_a_round_leaves_none_under_way(queue: Que
 
 
 async def test_who_comes_while_a_round_is_made_waits_for_it(queue: Queue) -> None:
-    def begin() -> bool:
+    def begin() -> int:
         queue.rounds.append(queue.waiting)
         queue.waiting = 1
         queue.pace.wake()
-        return True
+        return 5
 
-    queue.pace = Pacer(lambda: queue.waiting, begin)
+    queue.pace = Pacer(lambda: queue.waiting, begin, queue.timed_out)
     await queue.arrive(5)
     await queue.arrive(0)
     assert queue.rounds == [5]
@@ -120,9 +121,9 @@ async def test_callers_who_do_not_return_are_awaited_for_a_limited_time(queue, p
     await run_round(queue, pass_time, 100, round_s, arriving=int(not is_later))
     await pass_time(wait_s - 0.5)
     await queue.arrive(int(is_later))
-    assert queue.rounds == [100]
+    assert (queue.rounds, queue.timed_out.call_count) == ([100], 0)
     await pass_time(1)
-    assert (queue.rounds, queue.pace.expected) == ([100, 1], 0)
+    assert (queue.rounds, queue.pace.expected, queue.timed_out.call_count) == ([100, 1], 0, 1)
 
 
 @pytest.mark.parametrize(("size", "arriving"), [(CROWD_PAYMENTS_MIN - 1, 1), (100 * WORTH_A_BATCH, WORTH_A_BATCH - 1)])
@@ -132,8 +133,18 @@ async def test_nobody_is_awaited_after_a_small_round_or_for_a_full_one(queue, pa
     assert len(queue.rounds) == 2
 
 
+async def test_overlapping_rounds_count_together_once_all_have_ended(queue, pass_time):
+    for _ in range(2):
+        await queue.arrive(CROWD_PAYMENTS_MIN // 2)
+        await pass_time(3_601)
+    await queue.end()
+    assert (len(queue.rounds), queue.pace.expected) == (2, 0)
+    await queue.end()
+    assert queue.pace.expected == CROWD_PAYMENTS_MIN // 2
+
+
 async def test_a_payment_after_a_pause_starts_at_once(queue, pass_time):
     await run_round(queue, pass_time, 100, 1, arriving=0)
-    await pass_time(2)
+    await pass_time(3)
     await run_round(queue, pass_time, 1, 1, arriving=1)
     assert queue.rounds == [100, 1, 1]
