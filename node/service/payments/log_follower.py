@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterator, Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
 import numpy as np
+from msgspec import Struct
 
-from node.ledger.records import OFFSET_BITS, Records
+from node.ledger.records import OFFSET_BITS, PAYMENT, TRANSFER, Records
 from node.service.payments import waits
 from node.storage.batch_codec import OpenBatch, open_batch
 from node.storage.books.ledger_store import LedgerStore
@@ -20,24 +21,32 @@ from node.storage.books.selections import ranges
 ENTRIES_IN_READ_MAX = 1_000
 OLDER_PAYMENTS_MAX = 5_000  # A read of earlier reservations ends with the entry that reaches this many.
 READ_BYTES_MAX = 8 << 20
+_PACKED = np.dtype((np.void, PAYMENT.itemsize))
 
 
-class Reserved(NamedTuple):
-    """A payment whose money was reserved. The reservation may have ended since."""
+class Reserved(Struct, frozen=True, gc=False):
+    """A payment whose money was reserved. The reservation may have ended since.
+
+    Its records stay packed, because NumPy is slow for a single record.
+    """
 
     reference: int  # The log reference of its first leg.
     timestamp_ns: int
-    record: Any
+    packed_record: bytes
     payment_reference: int
-    legs: Records
+    packed_legs: bytes
+
+    @property
+    def record(self) -> Any:
+        return np.frombuffer(self.packed_record, PAYMENT)[0]
 
     @property
     def has_wait(self) -> bool:
-        return bool(self.legs["reference"].item(0) >> 32 == waits.MARK)
+        return bool(np.frombuffer(self.packed_legs, TRANSFER)["reference"].item(0) >> 32 == waits.MARK)
 
     @property
     def payment_id(self) -> int:
-        return int(self.record["id_hi"]) << 64 | int(self.record["id_lo"])
+        return int.from_bytes(self.packed_record[:16], "little")
 
 
 class LogFollower:
@@ -106,8 +115,8 @@ class LogFollower:
             return
         records, end = payments.take(offsets), 0
         firsts, counts = records["first_transfer"].astype(np.int64), records["legs"].astype(np.int64)
-        legs = opened.entry.transfers.take(ranges(firsts, counts))
-        for offset, record, leg, count in zip(offsets.tolist(), records, firsts.tolist(), counts.tolist(), strict=True):
-            end += count
+        legs, packed = opened.entry.transfers.take(ranges(firsts, counts)).tobytes(), records.view(_PACKED).tolist()
+        for offset, record, leg, count in zip(offsets.tolist(), packed, firsts.tolist(), counts.tolist(), strict=True):
+            start, end = end, end + count * TRANSFER.itemsize
             if count and not batch.outcomes.item(leg, 0) & 0xFFFFFFFF:  # Neither refused nor a retry.
-                yield Reserved(base | leg, batch.timestamp_ns, record, base | offset, legs[end - count : end])
+                yield Reserved(base | leg, batch.timestamp_ns, record, base | offset, legs[start:end])

@@ -147,7 +147,7 @@ class OutgoingEngine:
                     payment = outgoing.find_outgoing(view, one)
                 else:
                     payment = outgoing.outgoing_from(
-                        store, one.record, one.legs, one.payment_reference, one.timestamp_ns, partner_of
+                        store, one.packed_record, one.packed_legs, one.payment_reference, one.timestamp_ns, partner_of
                     )
                 if payment is not None:
                     self.schedule.update(standing := outgoing.standing_of(store, payment), now_ns)

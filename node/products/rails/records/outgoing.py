@@ -19,15 +19,15 @@ from enum import StrEnum
 from functools import lru_cache, partial
 from itertools import product
 from math import ceil
-from operator import itemgetter
 
+import numpy as np
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from kibubu_client.currencies import BY_NUMBER
 from node.ledger.columns import AccountFlag, Column
-from node.ledger.records import OFFSET_BITS, PAYMENT, Records, answered_id, reference_of
+from node.ledger.records import OFFSET_BITS, TRANSFER, answered_id, reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.ledger.tiers import DAY_S, NS
 from node.products.rails import terms
@@ -46,8 +46,8 @@ TOKENS_MAX, TOKEN_LENGTH_MAX, UNITS_LENGTH_MAX = 4, 40, 20
 DISCOUNT_PERCENT_MAX = 25  # A discount becomes revenue, so an absurd one must not be booked.
 SEARCHED_DAYS, WANTED_MAX, SEARCH_PAGE_MAX = 3, 10_000, 500
 DOUBT_NS = 3 * DAY_S * NS  # how long the partner is asked about such a callback
-_FIELD_NAMES = "id_lo id_hi payer_account payee_account amount_minor first_transfer kind ledger reference answer"
-_PAYMENT_FIELDS = itemgetter(*map((PAYMENT.names or ()).index, _FIELD_NAMES.split()))  # faster than single reads
+# from PAYMENT: id_lo, id_hi, both accounts, amount_minor, first_transfer, kind, ledger, reference, answer
+_PAYMENT_FIELDS = struct.Struct("<QQQQq24xIH22xI20s7xB4x")
 _LEG_FIELDS = struct.Struct("<QQ64xI44x")  # from TRANSFER: id_lo, id_hi, timeout_s
 
 
@@ -62,6 +62,8 @@ class OutgoingState(StrEnum):
 
 _FINAL = _SETTLED, _FAILED = OutgoingState.SETTLED, OutgoingState.FAILED
 _ACCEPTED, _NEEDS_REVIEW = OutgoingState.ACCEPTED, OutgoingState.NEEDS_REVIEW
+_AIRTIME = int(PaymentKind.BUY_AIRTIME)
+_PREPAID = frozenset({_AIRTIME, int(PaymentKind.PAY_UTILITY)})
 PUBLIC_STATES = {state: pb.State.Value(f"STATE_{state.name}") for state in OutgoingState}
 
 
@@ -114,9 +116,9 @@ class Outgoing(Struct, frozen=True, gc=False):
     currency: str
     create_time_ns: int
     kind: int
-    receipt: str  # empty for airtime
-    destination: Destination | None  # None for airtime
-    wait_s: int
+    receipt: str = ""  # These three keep their defaults for airtime.
+    destination: Destination | None = None
+    wait_s: int = 0
 
     @property
     def name(self) -> str:
@@ -154,8 +156,8 @@ def outgoing_of(store: LedgerStore, stored: StoredPayment) -> Outgoing | None:
     if not is_outgoing(stored):
         return None
     place = reference_of(stored.position, stored.offset)
-    partner_of = partial(partner_name, store)
-    return outgoing_from(store, stored.record, stored.transfers, place, stored.timestamp_ns, partner_of)
+    record, legs = stored.record.tobytes(), stored.transfers.tobytes()
+    return outgoing_from(store, record, legs, place, stored.timestamp_ns, partial(partner_name, store))
 
 
 def partner_name(store: LedgerStore, account: int) -> str:
@@ -165,37 +167,37 @@ def partner_name(store: LedgerStore, account: int) -> str:
 
 
 def outgoing_from(
-    store: LedgerStore, record: Records, legs: Records, place: int, time_ns: int, partner_of: Callable[[int], str]
+    store: LedgerStore, record: bytes, legs: bytes, place: int, time_ns: int, partner_of: Callable[[int], str]
 ) -> Outgoing | None:
     """Describe a reserved payment whose record has the log reference `place`. Return None if no partner gets it."""
-    low, high, payer, account, amount_minor, first, kind, ledger, text, answer = _PAYMENT_FIELDS(record.item())
-    of_legs = [*_LEG_FIELDS.iter_unpack(legs.tobytes())]
-    _, _, timeout_s = of_legs[0]
-    if kind not in OUTGOING_KINDS or timeout_s:
+    low, high, payer, account, amount_minor, first, kind, ledger, text, answer = _PAYMENT_FIELDS.unpack(record)
+    if kind not in OUTGOING_KINDS or _LEG_FIELDS.unpack_from(legs)[-1]:
         return None
-    stored_id, (position, offset), destination = high << 64 | low, divmod(place, 1 << OFFSET_BITS), None
-    if kind != PaymentKind.BUY_AIRTIME and (destination := DESTINATION.read(store, stored_id)) is None:
-        raise LookupError(f"the destination of the outgoing payment {stored_id:032x} is not in the ledger")
+    stored_id, (position, offset) = high << 64 | low, divmod(place, 1 << OFFSET_BITS)
     reference = reference_of(position, first)
-    return Outgoing(
+    payment = Outgoing(
         payment_id=answered_id(stored_id) if answer else stored_id,
         stored_id=stored_id,
         key=_key(account, time_ns, reference),
-        leg_ids=tuple([high << 64 | low for low, high, _ in of_legs]),
+        leg_ids=tuple([high << 64 | low for low, high, _ in _LEG_FIELDS.iter_unpack(legs)]),
         position=position,
         reference=reference,
         partner=partner_of(account),
         payer_account=payer,
         partner_account=account,
-        recipient=destination.account if destination is not None else text.rstrip(b"\0").decode(errors="replace"),
+        recipient=text.rstrip(b"\0").decode(errors="replace"),
         amount_minor=amount_minor,
         currency=BY_NUMBER[ledger].letters,
         create_time_ns=time_ns,
         kind=kind,
-        receipt=store.receipts.of(position, offset, time_ns, ledger) if destination is not None else "",
-        destination=destination,
-        wait_s=waits.wait_s_of(legs) if destination is not None else 0,
     )
+    if kind == _AIRTIME:
+        return payment
+    if (destination := DESTINATION.read(store, stored_id)) is None:
+        raise LookupError(f"the destination of the outgoing payment {stored_id:032x} is not in the ledger")
+    receipt = store.receipts.of(position, offset, time_ns, ledger)
+    wait_s = waits.wait_s_of(np.frombuffer(legs, TRANSFER))
+    return replace(payment, recipient=destination.account, receipt=receipt, destination=destination, wait_s=wait_s)
 
 
 def is_taken_back(view: LedgerView, stored: StoredPayment) -> bool:
@@ -310,9 +312,8 @@ def after_report(payment: Outgoing, progress: Progress, report: pb.Report) -> Pr
 
 
 def _discount_minor(payment: Outgoing, report: pb.Report) -> int:
-    is_prepaid = payment.kind in (PaymentKind.BUY_AIRTIME, PaymentKind.PAY_UTILITY)
-    is_plausible = 0 < 100 * report.discount_minor <= DISCOUNT_PERCENT_MAX * payment.amount_minor
-    return report.discount_minor if is_prepaid and is_plausible else 0
+    is_plausible = 0 < 100 * (discount_minor := report.discount_minor) <= DISCOUNT_PERCENT_MAX * payment.amount_minor
+    return discount_minor if is_plausible and payment.kind in _PREPAID else 0
 
 
 def tokens_of(report: pb.Report) -> tuple[str, ...]:

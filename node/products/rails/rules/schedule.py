@@ -83,16 +83,22 @@ class OutgoingSchedule:
         if entry.is_query_optional and progress.state is OutgoingState.SETTLED:
             entry.is_query_requested = False
         is_kept = standing.is_pending or entry.is_query_requested
-        for table, belongs in (
-            (self.entries, is_kept),
-            (self.in_review, standing.needs_review),
-            (self.to_book, standing.needs_booking),
-            (self._sends[payment.partner], standing.may_be_sent and not is_waiting),
-        ):
-            if belongs:
-                table[number] = entry
-            elif table and number in table:
-                del table[number]
+        if is_kept:
+            self.entries[number] = entry
+        else:
+            self.entries.pop(number, None)
+        if standing.may_be_sent and not is_waiting:
+            self._sends[payment.partner][number] = entry
+        elif number in (sends := self._sends[payment.partner]):
+            del sends[number]
+        if standing.needs_review:
+            self.in_review[number] = entry
+        elif self.in_review:
+            self.in_review.pop(number, None)
+        if standing.needs_booking:
+            self.to_book[number] = entry
+        elif self.to_book:
+            self.to_book.pop(number, None)
         if is_kept and progress.provider_reference:
             self._by_reference[payment.partner, progress.provider_reference] = entry
         elif progress.provider_reference:
