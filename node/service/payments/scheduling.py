@@ -183,14 +183,15 @@ class Pacer:
 
     Callers who get their outcomes together also return together. The few payments that collected meanwhile would start
     a small micro-batch just before them, and the two groups would never join. So after a large micro-batch, the next
-    one waits briefly for half as many new payments. `on_time_out` is called if they do not come.
+    one waits briefly for half as many new payments. `on_given_up` is called if they do not come, or need no
+    micro-batch.
 
     `waiting` returns the number of waiting payments. `begin` takes them and returns the size of the micro-batch that it
     started, or 0. The owner calls `ended` once for each micro-batch that was started.
     """
 
-    def __init__(self, waiting: Callable[[], int], begin: Callable[[], int], on_time_out: Callable[[], None]) -> None:
-        self._waiting, self._begin, self._on_time_out = waiting, begin, on_time_out
+    def __init__(self, waiting: Callable[[], int], begin: Callable[[], int], on_given_up: Callable[[], None]) -> None:
+        self._waiting, self._begin, self._on_given_up = waiting, begin, on_given_up
         self._loop = asyncio.get_running_loop()
         self._in_flight = self._wanted = 0
         self._is_due = self._is_late = False
@@ -228,7 +229,7 @@ class Pacer:
     def _time_out(self) -> None:
         self._stop_waiting()
         self.wake()
-        self._on_time_out()
+        self._on_given_up()
 
     def _stop_waiting(self) -> None:
         if self._timer is not None:
@@ -246,3 +247,5 @@ class Pacer:
         self._in_flight += size > 0
         self._taken += size
         self.wake()
+        if not size:
+            self._on_given_up()

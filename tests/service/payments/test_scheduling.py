@@ -13,8 +13,8 @@ from node.service.payments.scheduling import BATCHES_IN_FLIGHT_MAX, CROWD_PAYMEN
 
 class Queue:
     def __init__(self) -> None:
-        self.waiting, self.rounds, self.need_a_round, self.timed_out = 0, [], True, Mock()
-        self.pace = Pacer(lambda: self.waiting, self._begin, self.timed_out)
+        self.waiting, self.rounds, self.need_a_round, self.gave_up = 0, [], True, Mock()
+        self.pace = Pacer(lambda: self.waiting, self._begin, self.gave_up)
 
     def _begin(self) -> int:
         if self.need_a_round:
@@ -80,7 +80,7 @@ async def test_who_comes_while_a_round_is_made_waits_for_it(queue: Queue) -> Non
         queue.pace.wake()
         return 5
 
-    queue.pace = Pacer(lambda: queue.waiting, begin, queue.timed_out)
+    queue.pace = Pacer(lambda: queue.waiting, begin, queue.gave_up)
     await queue.arrive(5)
     await queue.arrive(0)
     assert queue.rounds == [5]
@@ -121,9 +121,9 @@ async def test_callers_who_do_not_return_are_awaited_for_a_limited_time(queue, p
     await run_round(queue, pass_time, 100, round_s, arriving=int(not is_later))
     await pass_time(wait_s - 0.5)
     await queue.arrive(int(is_later))
-    assert (queue.rounds, queue.timed_out.call_count) == ([100], 0)
+    assert (queue.rounds, queue.gave_up.call_count) == ([100], 0)
     await pass_time(1)
-    assert (queue.rounds, queue.pace.expected, queue.timed_out.call_count) == ([100, 1], 0, 1)
+    assert (queue.rounds, queue.pace.expected, queue.gave_up.call_count) == ([100, 1], 0, 1)
 
 
 @pytest.mark.parametrize(("size", "arriving"), [(CROWD_PAYMENTS_MIN - 1, 1), (100 * WORTH_A_BATCH, WORTH_A_BATCH - 1)])
@@ -131,6 +131,14 @@ async def test_nobody_is_awaited_after_a_small_round_or_for_a_full_one(queue, pa
     await run_round(queue, pass_time, size, 1, arriving=arriving)
     await queue.arrive(1)
     assert len(queue.rounds) == 2
+
+
+async def test_the_wait_is_given_up_when_the_expected_payments_are_only_retries(queue, pass_time):
+    await run_round(queue, pass_time, 40, 1, arriving=0)
+    assert (queue.pace.expected, queue.gave_up.call_count) == (20, 0)
+    queue.need_a_round = False
+    await queue.arrive(20)
+    assert (queue.rounds, queue.pace.expected, queue.gave_up.call_count) == ([40], 0, 1)
 
 
 async def test_overlapping_rounds_count_together_once_all_have_ended(queue, pass_time):
