@@ -103,7 +103,7 @@ def _airtime_order(view: LedgerView, request: Request) -> Order | PaymentStatus:
 def _airtime_accounts(view: LedgerView, currency: str, now_ns: int) -> PayeeFinder:
     routes, blocked, ledger = routes_of(view), view.cached(BlockedParties), view.tariffs.ledger_of(currency)
     plan, accounts = routes.in_force(currency, now_ns), dict[str, int]()  # by partner; 0 if its backlog is full
-    prefix_length = max(map(len, plan.airtime if plan is not None else ()), default=0)
+    prefix_length = max(map(len, plan.airtime if plan is not None else ()), default=0)  # Longer prefixes cannot match.
 
     def find(payment: Payment, payer: int, msisdn: str) -> int:
         if plan is None or not (name := plan.airtime_partner(msisdn[:prefix_length])) or blocked.has(msisdn):

@@ -223,8 +223,8 @@ class StopWindowJob:
             self._due.clear()
             return 0
         for sent in await self._log.poll():
-            due_ns = _window_left_ns(sent.record, sent.timestamp_ns, self.time_ns()) + self.monotonic_ns()
-            heapq.heappush(self._due, (due_ns, sent.payment_id, int(sent.record["legs"]), 0, sent.has_wait))
+            due_ns = _window_left_ns(record := sent.record, sent.timestamp_ns, self.time_ns()) + self.monotonic_ns()
+            heapq.heappush(self._due, (due_ns, sent.payment_id, int(record["legs"]), 0, sent.has_wait))
         posted = 0
         while due := self._take_due():
             try:

@@ -63,7 +63,7 @@ class OutgoingState(StrEnum):
 _FINAL = _SETTLED, _FAILED = OutgoingState.SETTLED, OutgoingState.FAILED
 _ACCEPTED, _NEEDS_REVIEW = OutgoingState.ACCEPTED, OutgoingState.NEEDS_REVIEW
 _AIRTIME = int(PaymentKind.BUY_AIRTIME)
-_PREPAID = frozenset({_AIRTIME, int(PaymentKind.PAY_UTILITY)})
+PREPAID_KINDS = frozenset({_AIRTIME, int(PaymentKind.PAY_UTILITY)})
 PUBLIC_STATES = {state: pb.State.Value(f"STATE_{state.name}") for state in OutgoingState}
 
 
@@ -313,7 +313,7 @@ def after_report(payment: Outgoing, progress: Progress, report: pb.Report) -> Pr
 
 def _discount_minor(payment: Outgoing, report: pb.Report) -> int:
     is_plausible = 0 < 100 * (discount_minor := report.discount_minor) <= DISCOUNT_PERCENT_MAX * payment.amount_minor
-    return discount_minor if is_plausible and payment.kind in _PREPAID else 0
+    return discount_minor if is_plausible and payment.kind in PREPAID_KINDS else 0
 
 
 def tokens_of(report: pb.Report) -> tuple[str, ...]:

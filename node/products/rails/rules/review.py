@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from kibubu_client.currencies import BY_NUMBER
 from node.ledger.ruleset import ATOMIC_GROUPS
-from node.ledger.statuses import PaymentKind
 from node.products.rails.records import outgoing
 from node.products.rails.records.destinations import party_of
 from node.products.rails.records.outgoing import DETAIL_LENGTH_MAX, FOLLOW_UP, PROGRESS, OutgoingState, Standing
@@ -40,7 +39,7 @@ def resolutions_of(standing: Standing) -> list[pb.Resolution.ValueType]:
 
 def _takes_tokens(standing: Standing) -> bool:
     is_settled = standing.public_state == pb.STATE_SETTLED and not standing.is_pending
-    is_prepaid = standing.payment.kind in (PaymentKind.BUY_AIRTIME, PaymentKind.PAY_UTILITY)
+    is_prepaid = standing.payment.kind in outgoing.PREPAID_KINDS
     return is_prepaid and (is_settled or pb.RESOLUTION_DELIVERED in resolutions_of(standing))
 
 
