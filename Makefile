@@ -1,7 +1,9 @@
 # `make up` and `make test` install everything that they need, so only their first run is slow.
+VERSION := $(file < .python-version)
+IS_SUPPORTED := -c 'import ensurepip, sys; sys.exit(not (3, 14) <= sys.version_info < (3, 16))' 2>/dev/null
 # Prefer the system's Python: distributions build it with profile-guided optimisation, and pyenv does not.
-PYTHON ?= $(shell for p in /usr/bin/python3 /usr/bin/python3.11 python3 python3.14 python3.13 python3.12 python3.11; do \
-	"$$p" -c 'import ensurepip, sys; sys.exit(not (3, 11) <= sys.version_info < (3, 15))' 2>/dev/null && { echo "$$p"; break; }; done)
+PYTHON ?= $(shell for p in /usr/bin/python$(VERSION) python$(VERSION) python3.15 python3; do \
+	"$$p" $(IS_SUPPORTED) && { echo "$$p"; break; }; done)
 VENV := .venv
 PY := $(VENV)/bin/python
 KIBUBU := $(VENV)/bin/kibubu
@@ -27,8 +29,8 @@ setup: $(STAMP)  ## install every extra and the development tools, pinned and ha
 
 # uv is several times as fast as pip. If it fails, for example because only pip has the index's login, pip is used.
 $(UP_STAMP): requirements.lock pyproject.toml
-	@test -n "$(PYTHON)" || { echo "Kibubu needs Python 3.11 to 3.14 with venv; name it: make PYTHON=/path/to/python3"; exit 1; }
-	test -x $(PY) || $(PYTHON) deploy/packaging/quick_venv.py $(VENV)
+	@"$(PYTHON)" $(IS_SUPPORTED) || { echo "Kibubu needs Python 3.14 or 3.15 with venv; name it: make PYTHON=/path/to/python3"; exit 1; }
+	@$(PY) $(IS_SUPPORTED) || { rm -rf $(VENV) && $(PYTHON) deploy/packaging/quick_venv.py $(VENV); }
 	sed -n '/^uv==/,/[^\\]$$/p' requirements.lock > $(VENV)/uv.txt
 	$(PIP) --require-hashes -r $(VENV)/uv.txt
 	$(UV_INSTALL) --require-hashes -c requirements.lock -r pyproject.toml \
@@ -37,6 +39,7 @@ $(UP_STAMP): requirements.lock pyproject.toml
 	@touch $@
 
 $(STAMP): $(UP_STAMP)
+	@$(PY) -V | grep -qF ' $(VERSION).' || { echo "The development tools need Python $(VERSION), because CatBoost has no newer build. Install it and run make clean."; exit 1; }
 	$(UV_INSTALL) --no-deps --require-hashes -r requirements.lock || $(PIP_ALL)
 	@touch $@
 
@@ -93,12 +96,12 @@ proto: setup  ## regenerate the stubs under proto/gen
 	rm -rf proto/gen/kibubu
 	PATH="$(VENV)/bin:$$PATH" $(PY) -m grpc_tools.protoc -I proto --python_out=proto/gen --grpc_python_out=proto/gen --mypy_out=proto/gen --mypy_grpc_out=proto/gen $(PROTOS)
 
-lock:  ## regenerate requirements.lock, for every Python from 3.11 on
+lock:  ## regenerate requirements.lock, for every supported Python
 	@test -x $(VENV)/bin/uv || $(MAKE) setup
-	$(VENV)/bin/uv pip compile --quiet --generate-hashes --universal --python-version 3.11 --extra dev --no-header \
+	$(VENV)/bin/uv pip compile --quiet --generate-hashes --universal --python-version $(VERSION) --extra dev --no-header \
 		--no-emit-index-url pyproject.toml -o requirements.lock
 
-precompiled: $(UP_STAMP)  ## regenerate this Python's compiled kernels, in deploy/packaging/kernels
+precompiled: setup  ## regenerate the compiled kernels, in deploy/packaging/kernels
 	$(PY) deploy/packaging/precompiled.py pack
 
 wheels: setup  ## build kibubu, kibubu-host and kibubu-client as wheel and sdist, in dist/

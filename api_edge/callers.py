@@ -15,7 +15,7 @@ import time
 from collections import OrderedDict
 from collections.abc import Callable
 from functools import lru_cache
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from kibubu.business.v1.common_pb2 import Credential
 from kibubu.business.v1.keys_pb2 import CheckCredentialResponse, Key
@@ -24,8 +24,6 @@ from api_edge import limits
 from api_edge.refusals import rate_limited, unauthenticated
 from kibubu_client import Client, NotAppliedError, UnknownOutcomeError
 from kibubu_shared.process.rates import RateLimit
-
-Value = TypeVar("Value")
 
 
 class Callers:
@@ -128,7 +126,7 @@ def _authenticated(response: CheckCredentialResponse) -> CheckCredentialResponse
     return response
 
 
-def _remember(cache: OrderedDict[bytes, Value], encoded: bytes, value: Value) -> None:
+def _remember[Value](cache: OrderedDict[bytes, Value], encoded: bytes, value: Value) -> None:
     cache[encoded] = value
     cache.move_to_end(encoded)
     if len(cache) > limits.CREDENTIALS_MAX:

@@ -190,7 +190,7 @@ def read_json(body: bytes, values_max: int = JSON_VALUES_MAX) -> Any:
         raise invalid("body", "must be text in UTF-8") from None
     except RecursionError:
         raise invalid("body", _TOO_DEEP) from None
-    except (ValueError, ArithmeticError):
+    except ValueError, ArithmeticError:
         raise invalid("body", "must not contain a number that is too long or too large") from None
     return value
 

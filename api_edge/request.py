@@ -7,7 +7,7 @@ import time
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import parse_qsl
 
 import falcon.asgi
@@ -34,7 +34,6 @@ _NAME_BYTES_MAX = 160  # the nodes keep no more
 
 PUSH_EXPIRE_S_DEFAULT = 60
 KEY_HEADER = "Idempotency-Key"
-_Reply = TypeVar("_Reply", bound=Any)
 
 _NO_CREDENTIAL, _NO_KEY = Credential(), Key()
 _url_problem = lru_cache(URLS_REMEMBERED_MAX)(AddressRules.problem)  # most businesses always use the same URL
@@ -221,7 +220,7 @@ class Request:
         return raise_refusal(await self.client.business_account(query)).account
 
 
-def raise_refusal(response: _Reply) -> _Reply:
+def raise_refusal[Reply: Any](response: Reply) -> Reply:
     """Raise RefusedError if the `refusal` field of a node's response is set. Otherwise return the response."""
     if response.HasField("refusal"):
         raise RefusedError(response.refusal)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from kibubu.rails.v1 import rails_pb2 as pb
 
@@ -18,11 +18,9 @@ READS_MAX = 32  # concurrent calls that cannot be batched; one message of a bank
 
 CallLeader = Callable[[str, Any], Awaitable[Any]]  # takes a method of ConnectorService and its request
 _log = logging.getLogger("kibubu.connectors")
-Item = TypeVar("Item")
-Reply = TypeVar("Reply")
 
 
-class Batcher(Generic[Item, Reply]):
+class Batcher[Item, Reply]:
     """Sends one batch at a time. Items that are submitted meanwhile form the next batch."""
 
     def __init__(self, send: Callable[[list[Item]], Awaitable[Sequence[Reply]]]) -> None:

@@ -38,7 +38,7 @@ def callback_app(connector: Connector, metrics: Metrics) -> web.Application:
         try:
             async with asyncio.timeout(READ_S_MAX):
                 query = partner.adapter.read_callback(await request.read())
-        except (TimeoutError, ConnectionError, web.RequestPayloadError):
+        except TimeoutError, ConnectionError, web.RequestPayloadError:
             query = None
         if query is None or len(query.provider_reference) > TEXT_LENGTH_MAX:
             metrics.callbacks.labels(partner.name, "unreadable").inc()
@@ -61,7 +61,7 @@ def inbound_app(partner: Partner, listener: Listener, metrics: Metrics) -> web.A
             return web.Response(status=403, text="The client certificate is not this partner's.\n")
         try:
             await asyncio.wait_for(request.read(), READ_S_MAX)  # aiohttp keeps the body for the handler.
-        except (TimeoutError, ConnectionError, web.RequestPayloadError):
+        except TimeoutError, ConnectionError, web.RequestPayloadError:
             return web.Response(status=400, text="The body is incomplete.\n")
         try:
             return await handler(request)

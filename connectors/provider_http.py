@@ -11,7 +11,6 @@ from __future__ import annotations
 import ssl
 from collections.abc import Mapping
 from functools import lru_cache
-from typing import TypeVar
 
 import aiohttp
 import msgspec
@@ -25,7 +24,6 @@ from kibubu_shared.process.http_connections import Connections, NotConnectedErro
 ANSWER_BYTES_MAX = 64 * 1_024
 _HEADERS = {"User-Agent": "kibubu-connector", "Accept-Encoding": "identity"}
 _IDEMPOTENT = ("GET", "PUT", "DELETE")
-Shape = TypeVar("Shape")
 json_bytes = msgspec.json.Encoder(decimal_format="number").encode
 
 
@@ -64,16 +62,16 @@ class Answer(Struct, frozen=True):
     def is_success(self) -> bool:
         return 200 <= self.status < 300
 
-    def result(self, shape: type[Shape]) -> Shape | None:
+    def result[Shape](self, shape: type[Shape]) -> Shape | None:
         """Return the body of a successful answer as `shape`, or None."""
         return read_json(self.body, shape) if self.is_success else None
 
 
-def read_json(body: bytes, shape: type[Shape]) -> Shape | None:
+def read_json[Shape](body: bytes, shape: type[Shape]) -> Shape | None:
     """Return the body as `shape`, or None if it is not JSON of that shape."""
     try:
         return msgspec.json.decode(body, type=shape)
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return None
 
 

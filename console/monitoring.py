@@ -161,7 +161,7 @@ def _parsed(body: bytes) -> Sample:
     text = "".join(f"{line}\n" for line in page.splitlines() if line.startswith(_WANTED))
     try:
         samples = [one for family in text_string_to_metric_families(text) for one in family.samples]
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return {}
     found = {(one.name, tuple(sorted(one.labels.items()))): one.value for one in samples if math.isfinite(one.value)}
     if found or "# TYPE kibubu_" in page:  # an edge that has had no request has none of the wanted metrics

@@ -3,7 +3,7 @@
 FROM scratch AS source
 COPY . /
 
-FROM python:3.13-slim-bookworm
+FROM python:3.14-slim-bookworm
 # restic stores the backups of the ledger and of the console, and curl runs the health checks of compose.yaml.
 # `kibubu host install BUNDLE --root /config` needs no root, and its files appear where a host has them.
 RUN apt-get update && apt-get install -y --no-install-recommends curl restic && rm -rf /var/lib/apt/lists/* \

@@ -81,7 +81,8 @@ def logit(probabilities: npt.NDArray[Any] | float) -> Any:
 
 
 def expit(log_odds: Floats) -> Floats:
-    return 1 / (1 + np.exp(-np.maximum(log_odds, -700.0)))  # the limit prevents an overflow
+    probabilities: Floats = 1 / (1 + np.exp(-np.maximum(log_odds, -700.0)))  # the limit prevents an overflow
+    return probabilities
 
 
 def prior_shift(from_share: float, to_share: float) -> float:
@@ -171,4 +172,4 @@ def _bins(values: npt.NDArray[np.float32]) -> npt.NDArray[np.int64]:
     ranges = np.cumsum(counts) * LEAK_BINS // (len(values) + 1)
     new_bin = np.ones(len(distinct), dtype=bool)
     new_bin[1:] = frequent[1:] | frequent[:-1] | (ranges[1:] != ranges[:-1])
-    return (np.cumsum(new_bin) - 1)[where]
+    return np.asarray(np.cumsum(new_bin) - 1, np.int64)[where]

@@ -79,7 +79,7 @@ def trees_from(
     weights = weights if len(weights) else np.ones(len(leaves))
     if not (np.abs(np.concatenate([[scale, bias], leaves, weights])) < _NUMBER_MAX).all() or (weights < 0).any():
         raise TreesError("is damaged: a leaf's value or weight is not a usable number")
-    is_split = np.arange(max(1, depths.max())) < depths[:, None]
+    is_split = np.arange(max(1, int(depths.max()))) < depths[:, None]
     features_by_level, borders_by_level = np.zeros(is_split.shape, np.int64), np.zeros(is_split.shape, np.float32)
     features_by_level[is_split], borders_by_level[is_split] = split_features, borders
     means, shapley = np.zeros(len(depths)), np.zeros((len(leaves), is_split.shape[1]))

@@ -84,7 +84,7 @@ def terms_of_entry(entry: Element, booked: date) -> tuple[str, date | None]:
     try:
         days = [date.fromisoformat((one.text or "").strip()[:10]) for one in dates]
         days += [booked + timedelta(int(one.text or "")) for one in entry.iter("NbOfDays")]
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise ValueError("ValDt or Avlbty: must be a day such as 2027-01-31") from None
     return kind, max((one for one in days if one > booked), default=None)
 

@@ -10,18 +10,16 @@ import math
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar
 
 from kibubu_client.attempts import ATTEMPT_S_MIN
 from kibubu_client.errors import NotAppliedError, UnknownOutcomeError
 from kibubu_client.reasons import METADATA
 
-Ask = TypeVar("Ask")
-Answer = TypeVar("Answer")
-_Waiting = tuple[Ask, int, bool, "asyncio.Future[Answer]"]  # request, weight, whether it ends its batch, and its future
+# A request, its weight, whether it ends its batch, and its future.
+type _Waiting[Ask, Answer] = tuple[Ask, int, bool, asyncio.Future[Answer]]
 
 
-class Batcher(Generic[Ask, Answer]):
+class Batcher[Ask, Answer]:
     """A queue that sends requests in batches.
 
     `send` takes a list of requests and returns one response for each, or raises an exception that fails them all.
@@ -48,8 +46,7 @@ class Batcher(Generic[Ask, Answer]):
         With `ends_batch`, no other request may follow it in the same batch. This is not a coroutine, because that would
         add overhead to every payment.
         """
-        # Before Python 3.12, get_running_loop() makes a system call.
-        loop = self._waiting[0][3].get_loop() if self._waiting else asyncio.get_running_loop()
+        loop = asyncio.get_running_loop()
         future: asyncio.Future[Answer] = loop.create_future()
         if METADATA.get() is not None:  # An audit reason applies to a whole call, so this request is sent alone.
             task = loop.create_task(self._run([(ask, weight, ends_batch, future)]))
@@ -130,7 +127,7 @@ class Batcher(Generic[Ask, Answer]):
         await asyncio.gather(*self._tasks, *self._with_reason, return_exceptions=True)
 
 
-class DueBatcher(Generic[Ask, Answer]):
+class DueBatcher[Ask, Answer]:
     """A `Batcher` whose requests each have a deadline. `send` also receives the seconds left until the earliest one."""
 
     def __init__(

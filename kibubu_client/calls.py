@@ -6,19 +6,14 @@ import asyncio
 import importlib
 from collections.abc import Awaitable, Callable, Sequence
 from functools import cache
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import Message
 
-from kibubu_client.batching import Answer, Ask, Batcher, DueBatcher
+from kibubu_client.batching import Batcher, DueBatcher
 from kibubu_client.channels import TlsFiles
 from kibubu_client.leader import LeaderCaller
-
-Request = TypeVar("Request", bound=Message)
-Response = TypeVar("Response", bound=Message)
-_Sent = TypeVar("_Sent", contravariant=True)
-_Received = TypeVar("_Received", covariant=True)
 
 
 class Calls:
@@ -42,14 +37,14 @@ class Calls:
         await asyncio.gather(*(batcher.close() for batcher in self._batchers))
         await self._leader.close()
 
-    def _batcher(
+    def _batcher[Ask, Answer](
         self, send: Callable[[list[Ask], float], Awaitable[list[Answer]]], weight_max: int, in_flight_max: int
     ) -> DueBatcher[Ask, Answer]:
         batcher = DueBatcher(send, weight_max=weight_max, in_flight_max=in_flight_max)
         self._batchers.append(batcher)
         return batcher
 
-    async def _call(
+    async def _call[Response: Message](
         self, request: Message, response_type: type[Response], deadline_s: float | None = None, **options: Any
     ) -> Response:
         """Call the RPC with these messages on the leader. `options` are those of `LeaderCaller.call`."""
@@ -59,18 +54,20 @@ class Calls:
         return response
 
 
-class Method(Protocol[_Sent, _Received]):
+class Method[Request, Response](Protocol):
     """The type of a declared method. It is a protocol, so that a subclass may override it with an `async def`."""
 
-    async def __call__(self, request: _Sent) -> _Received: ...
+    async def __call__(self, request: Request) -> Response: ...
 
 
-def rpc(request_type: type[Request], response_type: type[Response]) -> Method[Request, Response]:
+def rpc[Request: Message, Response: Message](
+    request_type: type[Request], response_type: type[Response]
+) -> Method[Request, Response]:
     """Declare a method of `Calls` that only sends its `request` and returns the response."""
     return _Declaration(request_type, response_type)
 
 
-class _Declaration(Generic[Request, Response]):
+class _Declaration[Request: Message, Response: Message]:
     """Replaces itself with an ordinary `async def` when its class is created."""
 
     def __init__(self, request_type: type[Request], response_type: type[Response]) -> None:

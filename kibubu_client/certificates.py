@@ -131,13 +131,13 @@ def _names(certificate: x509.Certificate, kind: type[x509.GeneralName]) -> list[
 def _extension(certificate: x509.Certificate, kind: type[Any]) -> list[Any]:
     try:
         return list(certificate.extensions.get_extension_for_class(kind).value)
-    except (x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+    except x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType:
         return []
 
 
 def has_signed(authority: x509.Certificate, certificate: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(authority)
-    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+    except ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm:
         return False
     return True

@@ -154,7 +154,7 @@ class Feed:
         self._reload_at_s = time.monotonic() + RELOAD_EVERY_S
         return self._channels[0] is not first
 
-    async def _follow(self, stub: Any) -> AsyncGenerator[feed_pb2.FollowResponse, None]:
+    async def _follow(self, stub: Any) -> AsyncGenerator[feed_pb2.FollowResponse]:
         request = feed_pb2.FollowRequest(from_position=self.position, from_offset=self.offset)
         request.MergeFrom(self._wanted)
         call = stub.Follow(request)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from kibubu_client import country_data
 
@@ -54,7 +54,6 @@ class Operator(NamedTuple):
 DEFAULT_OPERATOR = Operator("Kibubu", "KE", "KES", "Africa/Nairobi", 180, ",.")
 _current = DEFAULT_OPERATOR
 _caches: list[Any] = []
-_Cached = TypeVar("_Cached")
 
 
 def current_operator() -> Operator:
@@ -69,7 +68,7 @@ def use_operator(operator: Operator) -> None:
         cached.cache_clear()
 
 
-def depends_on_operator(cached: _Cached) -> _Cached:
+def depends_on_operator[Cached](cached: Cached) -> Cached:
     """Mark a function with an `lru_cache`, so that `use_operator` clears that cache."""
     _caches.append(cached)
     return cached

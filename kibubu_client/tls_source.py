@@ -124,7 +124,7 @@ def _signers_in(cert: bytes, ca: bytes) -> tuple[x509.Certificate, ...]:
 def _ids_in(ca: bytes) -> set[str]:
     try:
         return set(map(authority_id, x509.load_pem_x509_certificates(ca)))
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         return set()
 
 

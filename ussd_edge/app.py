@@ -129,7 +129,7 @@ async def watch_store(store: SessionStore, registry: CollectorRegistry) -> None:
                 async with asyncio.timeout(STORE_PROBE_S):
                     await store.put_session("kibubu:ussd:probe", "1", STORE_PROBE_S)
                 is_down.set(0)
-            except (StoreDownError, TimeoutError):
+            except StoreDownError, TimeoutError:
                 is_down.set(1)
             await asyncio.sleep(STORE_PROBE_S)
     finally:

@@ -42,7 +42,7 @@ def _is_issued_to(issuers: tuple[x509.Certificate, ...], name: str, certificate_
     try:
         certificate = x509.load_der_x509_certificate(certificate_der)
         names = _names(certificate)
-    except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+    except ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType:
         return False
     return name.lower() in names and any(has_signed(issuer, certificate) for issuer in issuers)
 

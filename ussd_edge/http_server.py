@@ -193,7 +193,7 @@ class _Connection(asyncio.Protocol):
                 self._parser.feed_data(data)
             except httptools.HttpParserUpgrade as upgrade:
                 self._decline_upgrade(data[upgrade.args[0] :])
-        except (httptools.HttpParserError, httptools.HttpParserUpgrade):
+        except httptools.HttpParserError, httptools.HttpParserUpgrade:
             self._queue(None, stays_open=False)
         if not self._is_answering and (self._is_reading or self._requests):
             self.deadline_s = min(self.deadline_s, self._server.now_s + self._server.request_s)

@@ -153,7 +153,7 @@ class Sealer:
         plain = self.open_plain(sealed, *context, now_ms=now_ms, age_ms_max=age_ms_max)
         try:
             return None if plain is None else _session_of(plain)
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             return None
 
     def open_plain(self, sealed: str, *context: str, now_ms: int, age_ms_max: int) -> dict[str, Any] | None:
@@ -161,7 +161,7 @@ class Sealer:
             raw = base64.b64decode(sealed.encode("ascii"), altchars=b"-_", validate=True)
             plain = msgspec.json.decode(self._cipher.decrypt(raw[:_NONCE_BYTES], raw[_NONCE_BYTES:], _joined(context)))
             return plain if now_ms - int(plain["t"]) <= age_ms_max else None
-        except (InvalidTag, ValueError, KeyError, TypeError):
+        except InvalidTag, ValueError, KeyError, TypeError:
             return None
 
 

@@ -165,7 +165,7 @@ class Steps:
                 return screen, await self._store_for_next_step(place, screen, call)
             if place.is_unknown or screen.ends or (screen.path and type(screen.path[-1]) is not str):
                 await self._store_by_path(place, screen, call, cached)
-        except (StoreDownError, TimeoutError):
+        except StoreDownError, TimeoutError:
             return call.fallback(), ""
         return screen, ""
 

@@ -40,7 +40,7 @@ def report_to_first(metrics: CollectorRegistry) -> None:
         try:
             while link.recv_bytes():
                 link.send_bytes(msgspec.json.encode(_samples(metrics)))
-        except (EOFError, OSError):
+        except EOFError, OSError:
             os.kill(os.getpid(), signal.SIGTERM)
 
     threading.Thread(target=report, name="worker-metrics", daemon=True).start()

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import numpy as np
 import uvloop
@@ -43,7 +42,6 @@ SAY_EVERY = 5_000_000
 FILL_DEADLINE_S = 60.0
 BUFFERED = 1_200_000  # More transfers than two checkpoints and the in-memory log hold.
 TOWN_CUSTOMERS_MIN = 200  # The smallest population that the simulator supports.
-Answer = TypeVar("Answer")
 
 
 class Wallets:
@@ -160,7 +158,7 @@ class BenchAccounts(Wallets):
             self.stored = stored
 
 
-def run_with_client(layout: Layout, work: Callable[[Client], Awaitable[Answer]]) -> Answer:
+def run_with_client[Answer](layout: Layout, work: Callable[[Client], Awaitable[Answer]]) -> Answer:
     async def whole() -> Answer:
         async with operator_client(layout, deadline_s=FILL_DEADLINE_S) as client:
             return await work(client)

@@ -254,7 +254,7 @@ def _is_traced(pid: int, tracer_pid: int) -> bool:
     traced = f"TracerPid:\t{tracer_pid}\n"
     try:
         return all(traced in status.read_text("utf-8") for status in Path(f"/proc/{pid}/task").glob("*/status"))
-    except (FileNotFoundError, ProcessLookupError):  # A thread has just exited, so the caller polls again.
+    except FileNotFoundError, ProcessLookupError:  # A thread has just exited, so the caller polls again.
         return False
 
 

@@ -96,7 +96,7 @@ class MemoryFigures:
 
 def acknowledgement_times(operations: Records) -> Times:
     answered = operations["outcome"] == Outcome.ACKNOWLEDGED
-    return np.sort(operations["completed_ns"][answered])
+    return np.sort(np.asarray(operations["completed_ns"][answered], np.int64))
 
 
 def silence_s(times: Times, started_ns: int, ended_ns: int) -> float:

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from pathlib import Path
-from typing import Any, TypeVar, get_type_hints
+from typing import Any, get_type_hints
 
 import numpy as np
 
@@ -20,7 +20,6 @@ from cluster.chaos.customers import CustomerPayment, Moved
 _WIDE = frozenset({"payment_id", "original", "request"})  # 128 bits: kept as 32 hexadecimal digits
 _SEEN = "seen."  # Followed by the node's ID.
 Arrays = dict[str, Any]
-T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -126,7 +125,7 @@ def _column(values: list[Any], name: str, kind: type[Any]) -> Any:
     return np.array(values, np.str_ if kind is str else np.float64 if kind is float else np.int64)
 
 
-def _rows(name: str, arrays: Arrays, kind: type[T]) -> list[T]:
+def _rows[T](name: str, arrays: Arrays, kind: type[T]) -> list[T]:
     hints = get_type_hints(kind)
     columns = [_values(arrays[f"{name}.{one}"].tolist(), one, hints[one]) for one in hints]
     return [kind(*row) for row in zip(*columns, strict=True)]

@@ -466,7 +466,7 @@ class BulkTraffic:
                     try:
                         _go_through(maker, checker, self._batches[-1])
                         break
-                    except (KibubuError, batches.BatchStoppedError):  # Retry from the start; every step is idempotent.
+                    except KibubuError, batches.BatchStoppedError:  # Retry from the start; every step is idempotent.
                         self._stopping.wait(0.2)
                 self._stopping.wait(self._pause_s)
 

@@ -192,7 +192,7 @@ def hide_secret(secret: str) -> bool:
     try:
         arguments = Path("/proc/self/cmdline").read_bytes().split(b"\0")
         at = int(Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()[_ARGUMENTS_AT])
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return False
     if not at:
         return False

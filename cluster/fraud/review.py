@@ -41,8 +41,8 @@ def queue(caller: Caller, size: int) -> Report:
 
 
 def _held(caller: Caller, payment_id: bytes) -> review_pb2.GetHeldPaymentResponse:
-    answer: review_pb2.GetHeldPaymentResponse
-    answer = ask_leader(caller, review_pb2.GetHeldPaymentRequest(payment_id=payment_id))
+    request = review_pb2.GetHeldPaymentRequest(payment_id=payment_id)
+    answer: review_pb2.GetHeldPaymentResponse = ask_leader(caller, request)
     if not answer.found:
         raise KibubuError(f"no held payment has the id {payment_id.hex()}")
     return answer

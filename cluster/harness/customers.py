@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from typing import TypeVar
 
 from kibubu.payments.v1 import payments_pb2
 
@@ -16,10 +15,9 @@ from kibubu_shared.admin.vocabulary import AccountKind
 
 ACCOUNTS_IN_CALL = 500
 PAID_MINOR = 15_000  # In the second fee band, so that fee and excise are charged.
-T = TypeVar("T")
 
 
-def chunks(items: Sequence[T], size: int = ACCOUNTS_IN_CALL) -> Iterator[Sequence[T]]:
+def chunks[T](items: Sequence[T], size: int = ACCOUNTS_IN_CALL) -> Iterator[Sequence[T]]:
     return (items[at : at + size] for at in range(0, len(items), size))
 
 

@@ -8,7 +8,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from pathlib import Path
-from typing import Self, TypeVar
+from typing import Self
 
 import psutil
 
@@ -17,10 +17,9 @@ from kibubu_shared.admin.layout import Layout
 from kibubu_shared.admin.nodes import processes
 
 _POLL_S = 0.05
-T = TypeVar("T")
 
 
-def wait_for(probe: Callable[[], T], timeout_s: float) -> T | None:
+def wait_for[T](probe: Callable[[], T], timeout_s: float) -> T | None:
     """Poll until the probe returns a true value, and return it. Return None on a timeout."""
     end_s = time.monotonic() + timeout_s
     while time.monotonic() < end_s:

@@ -149,7 +149,7 @@ def check_names(manifest: Manifest) -> list[Finding]:
     for host, name in manifest.addresses.items():
         try:
             address = str(socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)[0][4][0])
-        except (OSError, UnicodeError):
+        except OSError, UnicodeError:
             found.append(Finding(PROBLEM, "names", f"{name}, of {host}, does not resolve", remedy))
             continue
         if address != name and is_loopback(address):  # Debian gives a machine's own name 127.0.1.1
@@ -218,7 +218,7 @@ def certificate(service: Service, host: str, root: Path) -> Iterator[Finding]:
     try:
         chain, trusted = (x509.load_pem_x509_certificates((folder / name).read_bytes()) for name in (CERT, CA))
         key = load_pem_private_key((folder / KEY).read_bytes(), None)
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         yield Finding(PROBLEM, "certificates", f"the certificates in {folder} cannot be read", _INSTALL)
         return
     if key.public_key() != chain[0].public_key():

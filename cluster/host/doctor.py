@@ -227,7 +227,7 @@ def _certificates(layout: Layout) -> Iterator[Finding]:
     for path, (role, name) in holders.items():
         try:
             chain = x509.load_pem_x509_certificates(path.read_bytes())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             yield Finding(PROBLEM, "certificates", f"{path} cannot be read", f"remove it, and {remedy}")
             continue
         if rule := broken_rule(chain, authorities, role, name):

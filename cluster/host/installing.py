@@ -105,7 +105,7 @@ def _refuse_losing_master_key(bundle: Bundle, root: Path) -> None:
     path = NODE.etc / MASTER_KEY
     try:
         own = master_fingerprints_in(under(root, path).read_bytes())[-1]
-    except (FileNotFoundError, ValueError):  # A damaged file is replaced.
+    except FileNotFoundError, ValueError:  # A damaged file is replaced.
         return
     content = bundle.files.get(path)
     if content is None and NODE.name not in bundle.manifest.services:

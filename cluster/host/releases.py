@@ -102,7 +102,7 @@ def configuration_of(service: Service, root: Path) -> dict[str, Any]:
     """Return a service's configuration, or an empty one if the file is unreadable, which `examine` reports."""
     try:
         return tomllib.loads(under(root, service.config_file).read_text(encoding="utf-8"))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return {}
 
 
@@ -113,7 +113,7 @@ def metrics_at(address: str) -> tuple[str, str] | None:
             connection.request("GET", "/metrics")
             answer = connection.getresponse()
             return answer.read().decode(errors="replace"), answer.getheader("Date", "")
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return None
 
 

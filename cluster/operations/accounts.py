@@ -135,8 +135,8 @@ def _create(caller: Caller, new: ledger_pb2.NewAccount) -> ledger_pb2.CommandRes
 
 
 def _is_outdated(caller: Caller, result: ledger_pb2.CommandResult, handle: ledger_pb2.Handle) -> bool:
-    holder: ledger_pb2.Account
-    (holder,) = ask_leader(caller, ledger_pb2.LookupAccountsRequest(handles=[handle])).accounts
+    found: ledger_pb2.LookupAccountsResponse = ask_leader(caller, ledger_pb2.LookupAccountsRequest(handles=[handle]))
+    (holder,) = found.accounts
     if result.status == CommandStatus.EXISTS:
         return result.account_number != holder.account_number
     if result.status == CommandStatus.HANDLE_USED_BY_ANOTHER_ACCOUNT:

@@ -61,7 +61,7 @@ def export(
 
 def _standing_order(order: Any) -> dict[str, Any]:
     terms = fields_of(order.terms) | {"kind": enum_name(PaymentKind.DESCRIPTOR, order.terms.kind)}
-    fields = fields_of(order, "terms", "quote_digest", "instalments") | terms
+    fields: dict[str, Any] = fields_of(order, "terms", "quote_digest", "instalments") | terms
     for name in ("first_day", "last_day", "next_day"):
         fields[name] = _EPOCH_DAY + timedelta(days=fields[name]) if fields[name] else None
     return fields

@@ -272,6 +272,6 @@ def _depth(content: Any, field: list[str]) -> int:
     for depth, part in enumerate(field):
         try:
             content = content[int(part) if isinstance(content, list) else part]
-        except (LookupError, TypeError, ValueError):
+        except LookupError, TypeError, ValueError:
             return depth
     return len(field)

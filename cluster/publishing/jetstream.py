@@ -17,7 +17,6 @@ from nats.errors import Error as NatsError
 from nats.js.errors import NoStreamResponseError
 
 from cluster.publishing.broker import CONTENT_TYPE, Connection, Message, Outage
-from kibubu_shared.process.tasks import run_together
 
 ANSWER_WAIT_S, RETRY_S = 5, 0.5
 _FAILURES = (NatsError, OSError, EOFError)
@@ -38,7 +37,9 @@ class JetStreamBroker:
         while True:
             try:
                 client = self._client or await self._connect()
-                await run_together(self._send(client, queue) for queue in queues.values() if queue)
+                async with asyncio.TaskGroup() as group:
+                    for queue in filter(None, queues.values()):
+                        group.create_task(self._send(client, queue))
                 break
             except* _FAILURES as errors:
                 self._outage.report(self._reason(errors.exceptions[0]))

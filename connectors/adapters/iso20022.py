@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from datetime import UTC, datetime
 from http import HTTPStatus
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 from aiohttp import web
 from kibubu.rails.v1 import rails_pb2 as pb
@@ -38,7 +38,6 @@ _TIME_OUTS = frozenset({"AB05", "AB06"})
 _REASONS = {"payee_not_found": "AC01", "payee_closed": "AC04", "payee_frozen": "AC06", "currency_differs": "AM03"}
 _NO_SUCH_ACCOUNT, _BLOCKED_ACCOUNT = ("", "AC01", "AC03", "BE01"), ("AC04", "AC06", "AC07", "AG01")
 _BOOKED = (pb.INCOMING_RESULT_CREDITED, pb.INCOMING_RESULT_IN_SUSPENSE)
-Value = TypeVar("Value")
 
 
 class Iso20022Table(ListeningTable, frozen=True, kw_only=True, tag="iso20022"):
@@ -303,7 +302,7 @@ def _answer_of(holder: Holder) -> pb.LookupAnswer:
     raise ProviderError(f"the name enquiry ended with {holder.reason!r} and without a name")
 
 
-async def _all(calls: Iterable[Awaitable[Value]]) -> list[Value]:
+async def _all[Value](calls: Iterable[Awaitable[Value]]) -> list[Value]:
     """Run the calls concurrently. Raise the first error only after all of them have ended."""
     values = []
     for value in await asyncio.gather(*calls, return_exceptions=True):

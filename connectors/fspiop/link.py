@@ -90,7 +90,7 @@ def private_key_in(file: Path, key: str) -> RSAPrivateKey:
     """Return the signing key in the file that the setting `key` names. Raises ConfigError."""
     try:
         found = load_pem_private_key(secret_in(file, key), None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         found = None
     if not isinstance(found, RSAPrivateKey) or found.key_size < KEY_BITS_MIN:
         raise ConfigError(f"{key}: {file}: must hold an RSA private key of at least 2048 bits, in PEM, unencrypted")
@@ -105,7 +105,7 @@ def public_key_in(file: Path, key: str) -> RSAPublicKey:
         found = x509.load_pem_x509_certificate(pem).public_key() if is_certificate else load_pem_public_key(pem)
     except OSError as error:
         raise ConfigError(f"{key}: {file}: {error.strerror}") from error
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         found = None
     if not isinstance(found, RSAPublicKey) or found.key_size < KEY_BITS_MIN:
         raise ConfigError(f"{key}: {file}: must hold an RSA public key or certificate of at least 2048 bits, in PEM")
@@ -345,5 +345,5 @@ def _date_ns_of(text: str) -> int:
     try:
         date = parsedate_to_datetime(text)
         return int(date.timestamp()) * 10**9 if date.tzinfo else 0
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0

@@ -131,7 +131,7 @@ class Wallets(Provider):
             routes_of(link, _RefusingPayee(link, self.books, _converted if fsp_id == ABROAD else Money.of))
             for fsp_id, link in self.links.items()
         ]
-        return [web.post(f"{_PREFIX}/send", self._send), *map(routed, *each)]
+        return [web.post(f"{_PREFIX}/send", self._send), *map(routed, *each, strict=True)]
 
     async def send(self, msisdn: str, amount_minor: int) -> tuple[str, str]:
         """Pay a Kibubu customer from the provider at home. Return the outcome and its detail."""

@@ -141,7 +141,7 @@ class Logins:
         try:
             content = msgspec.json.decode(decrypted(_key_of(session), row.sealed), type=_Sealed)
             notice = msgspec.json.decode(decrypted(_key_of(session), row.notice), type=Notice) if row.notice else None
-        except (InvalidTag, ValueError):  # the row was changed in the database
+        except InvalidTag, ValueError:  # the row was changed in the database
             return None
         member = self._roster.find(content.name, is_by_token=content.is_by_token)
         is_same_user = member is not None and member.fingerprint == content.fingerprint

@@ -137,7 +137,8 @@ def _tiers(ctx: RequestContext, letters: str) -> dict[int, str]:
 
 def _change(ctx: RequestContext, action: str, done: str, *, secret: str = "", **change: Any) -> Response:
     number, reason = account_in_path(ctx).account_number, ctx.needed(f"{action}_reason")
-    update = ledger_pb2.AccountUpdate(account_number=number, **{"request_id": ctx.request_id} | change)
+    change.setdefault("request_id", ctx.request_id)
+    update = ledger_pb2.AccountUpdate(account_number=number, **change)
     (result,) = ctx.ask(ledger_pb2.UpdateAccountsRequest(updates=[update])).results
     if result.status == COMMAND_WAITS:
         if not secret:

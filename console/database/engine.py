@@ -14,7 +14,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 import sqlalchemy as sa
 from sqlalchemy.exc import SQLAlchemyError
@@ -27,8 +27,7 @@ WAIT_S = 30  # for a connection or a lock
 STALLED_S = 60  # PostgreSQL ends a transaction that is idle for this long, which releases a stalled console's locks
 _CONNECT_S = 5
 _CHECKPOINT_WAIT_MS = 1_000  # writers wait while a checkpoint waits for readers
-AnyRow: TypeAlias = "sa.Row[*tuple[Any, ...]]"
-T = TypeVar("T")
+type AnyRow = "sa.Row[*tuple[Any, ...]]"
 
 
 class UnusableDatabaseError(SQLAlchemyError):
@@ -59,7 +58,7 @@ def take_lock(db: sa.Connection, lock: str) -> None:
         db.exec_driver_sql(f"SELECT pg_advisory_xact_lock({_key_of(lock)})")
 
 
-async def in_transaction(
+async def in_transaction[T](
     unopened: AbstractContextManager[sa.Connection], work: Callable[..., T], *arguments: object
 ) -> T:
     """Open a transaction or a snapshot in a thread, and call `work` there with its connection and the arguments."""

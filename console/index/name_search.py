@@ -74,7 +74,7 @@ class NameKey:
         """Return a name. A damaged one is empty until the follower has read its account again."""
         try:
             return self._cipher.decrypt(stored[:_NONCE_BYTES], stored[_NONCE_BYTES:], None).decode() if stored else ""
-        except (InvalidTag, ValueError):
+        except InvalidTag, ValueError:
             return ""
 
     def _token(self, word: str) -> str:

@@ -216,7 +216,7 @@ def copies_of(db: sa.Connection, places: Sequence[int]) -> Rows:
 # --- totals -----------------------------------------------------------------------------------------------------------
 
 
-def _summed(table: sa.Table, by: Sequence[str], *conditions: sa.ColumnElement[bool]) -> sa.Select[Any]:
+def _summed(table: sa.Table, by: Sequence[str], *conditions: sa.ColumnElement[bool]) -> sa.Select[*tuple[Any, ...]]:
     """Return the query that adds up a table's columns outside its primary key."""
     groups = [table.c[name] for name in by]
     sums = (total(column).label(column.name) for column in table.c if not column.primary_key)

@@ -145,7 +145,7 @@ class SearchIndex:
         try:
             with self.reading() as db:
                 return int(db.scalar(sa.select(column)) or 0)
-        except (RefusedError, SQLAlchemyError):
+        except RefusedError, SQLAlchemyError:
             return 0
 
     @contextmanager

@@ -138,7 +138,7 @@ def _fund(population: Population, households: Ints) -> None:
 def _use_at_once(population: Population, who: Ints, at_ns: Ints, share: float) -> None:
     """Follow the fraction `share` of these deposits with a payment a minute or two later."""
     uses = population.rng.random(len(who)) < share
-    later_ns = at_ns[uses] + population.delays_ns(60, 1.2, uses.sum())
+    later_ns = at_ns[uses] + population.delays_ns(60, 1.2, int(uses.sum()))
     pay(population, who[uses], later_ns, look_alikes.USUAL)
 
 
@@ -198,7 +198,7 @@ def _deposit(population: Population) -> None:
     more_minor = rounded(rng, amounts[twice] * rng.uniform(0.3, 1.2, twice.sum()))
     population.add_many(again_ns, agents[twice], who[twice], p.SEND, more_minor)
     at_once = ((who * 2_654_435_761) % 100 < 25) & (rng.random(len(who)) < 0.5)
-    later_ns = at_ns[at_once] + population.delays_ns(25, 1.0, at_once.sum(), MINUTE_NS)
+    later_ns = at_ns[at_once] + population.delays_ns(25, 1.0, int(at_once.sum()), MINUTE_NS)
     shares = rng.integers(600_000, 1_000_000, at_once.sum())
     population.add_many(later_ns, who[at_once], population.home[who[at_once], 1], p.SEND, shares, p.SHARE)
 

@@ -239,7 +239,7 @@ def _travels(population: Population, who: int, at_ns: int) -> None:
     for _ in range(int(rng.integers(3, 9))):
         ways = (population.agent(), p.SEND), (population.customer(), p.SEND), (rng.choice(population.merchants), p.TILL)
         payee, kind = ways[rng.integers(3)]
-        population.add(at_ns, who, payee, kind, population.amount(who, 0.5, 4))
+        population.add(at_ns, who, int(payee), kind, population.amount(who, 0.5, 4))
         at_ns += population.minutes(600)
 
 
@@ -248,7 +248,7 @@ def _sends_a_little_first(population: Population, who: int, at_ns: int) -> None:
     withdrawn.
     """
     rng, payee, amount = population.rng, population.customer(), population.amount(who, 2, 12)
-    population.add(at_ns, who, payee, p.SEND, rng.choice(TRIAL_AMOUNTS_MINOR))
+    population.add(at_ns, who, payee, p.SEND, int(rng.choice(TRIAL_AMOUNTS_MINOR)))
     at_ns += population.minutes(10) if rng.random() < 0.7 else int(rng.integers(1, 4)) * DAY_NS + population.minutes(90)
     if rng.random() < 0.5:
         population.add(at_ns - population.minutes(60), population.home[who, 0], who, p.SEND, amount)

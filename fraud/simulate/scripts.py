@@ -47,7 +47,7 @@ def primed(theft: Incident) -> Script:
     Some thieves wait out the week in which a payee counts as new.
     """
     rng = theft.rng
-    theft.cash_after_minutes = rng.choice(_PATIENCE_MINUTES)
+    theft.cash_after_minutes = int(rng.choice(_PATIENCE_MINUTES))
     for _ in range(int(rng.choice([1, 1, 1, 2, 3]))):
         prime(theft)
         days = int(rng.choice([0, 1, 2, 3, 8], p=[0.1, 0.6, 0.13, 0.1, 0.07]))
@@ -64,7 +64,7 @@ def _the_rest(theft: Incident, agent: int = 0) -> Script:
 
 def day_by_day(theft: Incident) -> Script:
     rng = theft.rng
-    theft.cash_after_minutes = rng.choice(_PATIENCE_MINUTES)
+    theft.cash_after_minutes = int(rng.choice(_PATIENCE_MINUTES))
     if rng.random() < 0.3:
         prime(theft)
         yield theft.days(1)
@@ -79,7 +79,7 @@ def day_by_day(theft: Incident) -> Script:
 
 def after_reset(theft: Incident) -> Script:
     rng = theft.rng
-    theft.cash_after_minutes = rng.choice(_PATIENCE_MINUTES)
+    theft.cash_after_minutes = int(rng.choice(_PATIENCE_MINUTES))
     theft.scene.reset_pin(theft.victim)
     yield theft.minutes(60)
     opening = rng.random()
@@ -98,7 +98,7 @@ def usual_agent(theft: Incident) -> Script:
 
 def split_payments(theft: Incident) -> Script:
     rng = theft.rng
-    theft.cash_after_minutes, pace_minutes = rng.choice(_PATIENCE_MINUTES), rng.choice([3, 30, 180])
+    theft.cash_after_minutes, pace_minutes = int(rng.choice(_PATIENCE_MINUTES)), int(rng.choice([3, 30, 180]))
     for _ in range(int(rng.integers(5, 13))):
         yield from theft.take(theft.of_usual(1, 4))
         yield theft.minutes(pace_minutes)
@@ -113,7 +113,7 @@ def airtime_drain(theft: Incident) -> Script:
     if rng.random() < 0.5:
         theft.scene.reset_pin(theft.victim)
         yield theft.minutes(45)
-    pace_minutes = rng.choice([0.5, 0.5, 20, 180])
+    pace_minutes = float(rng.choice([0.5, 0.5, 20, 180]))
     for _ in range(int(rng.integers(4, 12))):
         amount_minor = int(rng.choice([10_000, 25_000, 50_000, 100_000, 200_000]))
         yield from theft.take(amount_minor)

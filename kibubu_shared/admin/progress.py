@@ -10,10 +10,8 @@ import contextlib
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
-from typing import TypeVar
 
 Say = Callable[[str], None]
-_Item = TypeVar("_Item")
 
 
 class Bar:
@@ -43,7 +41,7 @@ def bar(label: str, total: int | None = None) -> Iterator[Bar]:
         open_bars.remove(opened)
 
 
-def counted(label: str, items: Iterable[_Item], total: int | None = None) -> Iterator[_Item]:
+def counted[Item](label: str, items: Iterable[Item], total: int | None = None) -> Iterator[Item]:
     with bar(label, total) as opened:
         for item in items:
             yield item

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from types import UnionType
-from typing import Annotated, Any, ClassVar, TypeVar, get_args, get_origin
+from typing import Annotated, Any, ClassVar, get_args, get_origin
 
 import msgspec
 
@@ -39,9 +39,6 @@ class Table(msgspec.Struct, frozen=True):
     is_lenient: ClassVar[bool] = False  # if True, a plain value instead of the table is read as an empty table
 
 
-File = TypeVar("File", bound=Table)
-
-
 class Declaration:
     """One setting's annotation, split into its type, rule, meaning and checks."""
 
@@ -59,7 +56,7 @@ class Declaration:
 
 
 @contextmanager
-def reading(path: Path, declared: type[File]) -> Iterator[File]:
+def reading[File: Table](path: Path, declared: type[File]) -> Iterator[File]:
     """Read a configuration file and yield its settings. Relative paths are resolved against the file's folder.
 
     Raise ConfigError if the file is invalid. A ConfigError raised inside the block also gets the file's name.
@@ -74,7 +71,7 @@ def reading(path: Path, declared: type[File]) -> Iterator[File]:
         raise ConfigError(f"{path}: {error}") from error
 
 
-def table_of(content: dict[str, Any], declared: type[File]) -> File:
+def table_of[File: Table](content: dict[str, Any], declared: type[File]) -> File:
     """Validate settings given as a dictionary and return their table. Raise ConfigError if they are invalid."""
     table: File = _read(content, declared, "", Path())
     return table
@@ -96,7 +93,7 @@ def _read(value: Any, annotation: Any, key: str, folder: Path) -> Any:
         converted = msgspec.convert(items, annotation, dec_hook=lambda _, name: folder / name)
         if declared.check is not None:
             declared.check(value)
-    except (msgspec.ValidationError, ValueError):
+    except msgspec.ValidationError, ValueError:
         mistake = _mistake(key, declared.rule, value, is_secret=declared.is_secret)
         if declared.type in (int, float) and isinstance(value, str) and value.replace(".", "", 1).isdecimal():
             mistake = ConfigError(f"{mistake}; remove the quotes")

@@ -98,7 +98,7 @@ class TimedHttpProtocol(HttpToolsProtocol):
         for queued, _ in self.pipeline:
             queued.on_response = lambda: None
 
-    def data_received(self, data: bytes) -> None:
+    def data_received(self, data: bytes | memoryview) -> None:
         if self.cycle is None:  # `_make_room` may have spared this connection, and its request may be incomplete.
             self._silent.setdefault(self)
         super().data_received(data)

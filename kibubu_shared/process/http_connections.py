@@ -99,7 +99,7 @@ class Connection(asyncio.Protocol):
         self.received_bytes += len(data)
         try:
             self._parser.feed_data(data)
-        except (httptools.HttpParserError, httptools.HttpParserUpgrade):
+        except httptools.HttpParserError, httptools.HttpParserUpgrade:
             self.close()
         if self.received_bytes > OVERHEAD_BYTES_MAX + 2 * len(self._body):
             self.close()
@@ -174,7 +174,7 @@ class Resolver:
     def _ips_of(self, host: str) -> list[str]:
         try:
             return self._lookup(host)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return []
 
     def _forget_later(self, host: str, lookup: asyncio.Future[list[str]]) -> None:

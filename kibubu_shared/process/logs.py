@@ -68,7 +68,7 @@ def _stderr_is_journal() -> bool:
     """
     try:
         stderr = os.fstat(sys.stderr.fileno())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return os.environ.get("JOURNAL_STREAM") == f"{stderr.st_dev}:{stderr.st_ino}"
 

@@ -43,7 +43,7 @@ def spare_bytes(root: Path = Path("/")) -> int:
     try:
         sizes = dict(line.split()[:2] for line in (root / "proc/meminfo").read_text(encoding="ascii").splitlines())
         return min([int(sizes["MemAvailable:"]) << 10, *(limit // 2 for limit in _limits_bytes(root))])
-    except (OSError, KeyError, ValueError):
+    except OSError, KeyError, ValueError:
         return 0
 
 

@@ -19,7 +19,7 @@ import threading
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from pathlib import Path
 from types import MappingProxyType
-from typing import Any, NoReturn, Protocol, TypeVar, cast
+from typing import Any, NoReturn, Protocol, cast
 from wsgiref.simple_server import WSGIServer
 from wsgiref.types import StartResponse, WSGIEnvironment
 
@@ -83,10 +83,7 @@ class HasMetricsAddress(Protocol):
     def metrics_address(self) -> tuple[str, int]: ...
 
 
-Config = TypeVar("Config", bound=HasMetricsAddress)
-
-
-def begin(
+def begin[Config: HasMetricsAddress](
     name: str,
     program: str,
     about: str | None,

@@ -218,7 +218,7 @@ class _Link:
                 self._stop_if_outdated(call)
         except grpc.RpcError as error:
             self._stop_if_outdated(error)
-        except (MalformedFrameError, StopIteration, ValueError):
+        except MalformedFrameError, StopIteration, ValueError:
             pass  # the server at that address is not a node of this cluster
         finally:
             self._outbox = None

@@ -23,7 +23,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, date, datetime
 from functools import lru_cache
-from typing import TypeVar
 
 import numpy as np
 
@@ -47,7 +46,6 @@ _UNKEYED_UTC_OFFSET_MINUTES = {404: 180, 800: 180, 834: 180, 566: 60, 710: 120} 
 _MONTHS = 12
 _DAY_NS = 86_400 * 1_000_000_000
 _OFFSET_NS_MAX = 14 * 3_600 * 1_000_000_000
-_Numbers = TypeVar("_Numbers", int, Int64s)
 
 KIND, KEY = "receipt_key", "key"  # the key's document, which only the leader writes
 # from a date's start in the first country to its end in the last
@@ -106,12 +104,12 @@ def unkeyed_receipt(position: int, offset: int, timestamp_ns: int, ledger: int) 
     return letters + _code_letters(_unkeyed_code(position, offset))
 
 
-def _unkeyed_code(position: int, offset: _Numbers) -> _Numbers:
+def _unkeyed_code[Numbers: (int, Int64s)](position: int, offset: Numbers) -> Numbers:
     first = position % POSITIONS * BATCH_PAYMENTS_MAX * _SCATTER % CODES
     return (first + offset * _SCATTER) % CODES
 
 
-def _unkeyed_residue(code: _Numbers) -> _Numbers:
+def _unkeyed_residue[Numbers: (int, Int64s)](code: Numbers) -> Numbers:
     """Return the log position, modulo POSITIONS, whose unkeyed receipts include this code."""
     gathered = code // _HALF * (_HALF * _GATHER % CODES) + code % _HALF * _GATHER  # Each half fits in 64 bits.
     return gathered % CODES // BATCH_PAYMENTS_MAX
@@ -157,7 +155,7 @@ def key_body(key: bytes, unkeyed_from: int) -> bytes:
 @lru_cache(maxsize=2)
 def _table_of(key: bytes) -> Int64s:
     stream = hashlib.shake_256(b"table" + key).digest(2 * _HALF * 8)
-    return (np.frombuffer(stream, "<u8") % _HALF).astype(np.int64)
+    return np.array(np.frombuffer(stream, "<u8") % _HALF, np.int64)
 
 
 class _Cipher:
@@ -269,7 +267,10 @@ class Receipts:
         ):
             ticks_later = times_ns // PAYMENT_TICK_NS - first_ns // PAYMENT_TICK_NS
             return self.of_all(first, offsets - ticks_later, first_ns, ledgers)
-        return [one.encode() for one in map(self.of, positions.tolist(), offsets.tolist(), times_ns.tolist(), ledgers)]
+        return [
+            one.encode()
+            for one in map(self.of, positions.tolist(), offsets.tolist(), times_ns.tolist(), ledgers, strict=True)
+        ]
 
     def tick_of(self, place: ParsedReceipt) -> int | None:
         """Return the tick that a receipt would have if it is keyed, or None if the ledger has no keyed receipts."""

@@ -189,7 +189,7 @@ def _compare_tables(
 def _jump(was: Price, now: Price, amount_minor: int) -> bool:
     """Compare the parts too, because a cap can hide a wrong rate."""
     parts = [(one.of(amount_minor), one.fixed_minor, one.rate_ppm, one.minimum_minor) for one in (was, now)]
-    return any(map(jumps, *parts))
+    return any(map(jumps, *parts, strict=True))
 
 
 def _pieces(old: Table, new: Table, currency: Currency) -> Iterator[tuple[int, int, _Charge, _Charge]]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakValueDictionary
 
 from google.protobuf.message import Message
@@ -28,8 +28,6 @@ from node.service.operations.statement_entries import get_entry, list_entries, l
 from node.service.rpc.auth import role_of
 from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
-
-R = TypeVar("R", bound=Message)
 
 
 class AccountsServicer(Servicer, accounts_pb2_grpc.AccountsServiceServicer):
@@ -84,7 +82,7 @@ class AccountsServicer(Servicer, accounts_pb2_grpc.AccountsServiceServicer):
     async def GetPayoutBatch(self, request: pb.GetPayoutBatchRequest, context: Any) -> pb.GetPayoutBatchResponse:
         return await self._read(partial(get_batch, self._view), request, pb.GetPayoutBatchResponse)
 
-    async def _for_key_or_operator(
+    async def _for_key_or_operator[R: Message](
         self, handle: Callable[[Key | None, Any], Awaitable[R]], request: Any, context: Any, response: Callable[..., R]
     ) -> R:
         await self._barrier()
@@ -94,7 +92,9 @@ class AccountsServicer(Servicer, accounts_pb2_grpc.AccountsServiceServicer):
         except RefusedError as error:
             return response(refusal=error.refusal)
 
-    async def _read(self, read: Callable[[Key, Any], Awaitable[R]], request: Any, response: Callable[..., R]) -> R:
+    async def _read[R: Message](
+        self, read: Callable[[Key, Any], Awaitable[R]], request: Any, response: Callable[..., R]
+    ) -> R:
         """Authenticate and run a read. A business's list calls run one at a time, so that it can only delay itself."""
         await self._barrier()
         try:
@@ -107,7 +107,7 @@ class AccountsServicer(Servicer, accounts_pb2_grpc.AccountsServiceServicer):
             return response(refusal=error.refusal)
 
 
-def _unless_too_large(response: R) -> R:
+def _unless_too_large[R: Message](response: R) -> R:
     if response.ByteSize() > WINDOW_BYTES_MAX:
         raise RefusedError(
             REASON_INVALID, "limit", f"the response would exceed {WINDOW_BYTES_MAX} bytes; request fewer items"

@@ -15,7 +15,7 @@ from contextlib import closing
 from dataclasses import asdict, dataclass, fields
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import lmdb
 import msgspec
@@ -42,7 +42,6 @@ LAST_BACKUP, LAST_CHECKED_BACKUP = "last-backup", "last-checked-backup"  # files
 STORE_DAMAGED = "backup-store-damaged"  # an empty file there that exists while the backup store has damaged copies
 BACKUP_FAILED = "backup-failed"  # an empty file there that exists if the last scheduled backup failed
 MARK_FORMAT = 1
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,7 +176,7 @@ def master_fingerprint_of(folder: Path) -> str:
     return msgspec.json.decode(versions[0].body, type=personal_data.MasterKeyInUse).fingerprint if versions else ""
 
 
-def _read_database(folder: Path, name: bytes, read: Callable[[Any, Any], _T]) -> _T | None:
+def _read_database[T](folder: Path, name: bytes, read: Callable[[Any, Any], T]) -> T | None:
     """Return what `read` finds in one database of a closed ledger, or None if there is no readable ledger."""
     try:
         if not (folder / DATA).exists() or crashes_its_reader(folder / DATA):
@@ -204,5 +203,5 @@ def read_mark(path: Path) -> LedgerEnd:
         fields = json.loads(path.read_bytes())
         is_known = fields["format"] == MARK_FORMAT
         return LedgerEnd(int(fields["position"]), int(fields["timestamp_ns"])) if is_known else LedgerEnd()
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return LedgerEnd()

@@ -24,6 +24,7 @@ from tests.install.debian_base import debian_base, why_no_debian_base
 HOSTS = ("host1", "host2", "host3")
 WORKSTATION, SERVICES = "workstation", "services"
 ADDRESSES = {WORKSTATION: "192.0.2.10", **{name: f"192.0.2.1{name[-1]}" for name in HOSTS}, SERVICES: "192.0.2.20"}
+PYTHON = f"/media/python/bin/python{sysconfig.get_python_version()}"  # This checkout's Python. Debian's is too old.
 COMMAND_S_MAX = 1_200
 BOOT_S_MAX = 180
 _UNSHARE = ("unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
@@ -75,15 +76,14 @@ def why_impossible() -> str:
         return reason
     if missing := [name for name in _NEEDED if not shutil.which(name)]:
         return f"the hosts need {', '.join(missing)}"
-    if Path(sys.executable).resolve() != Path("/usr/bin/python3").resolve():
-        return "the hosts run Debian's Python, and this checkout's libraries are for another Python"
     debian_base()
     try:
         with machine_room() as room:
-            Machine(room, SERVICES).power_on()
+            (machine := Machine(room, SERVICES)).power_on()
+            code, output = machine.call(f"{PYTHON} -c 'import ctypes, sqlite3, ssl'")
     except (BootError, NetworkError, OSError) as error:
         return f"systemd-nspawn cannot boot a host on this machine: {error}"
-    return ""
+    return f"this checkout's Python does not run on a minimal Debian: {output}" if code else ""
 
 
 class Machine:
@@ -176,6 +176,7 @@ class Machine:
 
     def _binds(self) -> list[str]:
         binds = [f"{Path(__file__).with_name('inside')}:/media/test", f"{self._room}/environments:/media/environments"]
+        binds.append(f"{Path(sys.base_prefix).resolve()}:/media/python")
         if self.name == WORKSTATION:
             binds += [f"{shutil.which(name)}:/usr/bin/{name}" for name in ("prometheus", "promtool")]
         if self.name == SERVICES:  # It runs the real machine's servers.
@@ -203,7 +204,7 @@ class Machine:
             "etc/ssh/ssh_config.d/quick.conf": "KexAlgorithms curve25519-sha256\n",  # The default is much slower.
             **{f"etc/systemd/system/{name}": "" for name in _MASKED},  # An empty unit is masked.
             "etc/systemd/system/kibubu-.timer.d/never.conf": _TIMER_NEVER_DUE,
-            "usr/local/bin/python3": '#!/bin/sh\nexec /usr/bin/python3 -S /media/test/installer.py python3 "$@"\n',
+            "usr/local/bin/python3": f'#!/bin/sh\nexec {PYTHON} -S /media/test/installer.py python3 "$@"\n',
         }
         if self.name in HOSTS:
             files["root/.ssh/authorized_keys"] = (self._room / "engineer.pub").read_text()

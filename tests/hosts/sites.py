@@ -13,7 +13,7 @@ import msgspec
 
 from tests.hosts.inside.customers import OPENING_MINOR, PHONES, currency_in
 from tests.hosts.inside.providers import SMS_PORT
-from tests.hosts.machines import HOSTS, SERVICES, WORKSTATION, Machine
+from tests.hosts.machines import HOSTS, PYTHON, SERVICES, WORKSTATION, Machine
 from tests.hosts.manual import Page
 
 WAIT_S_MAX = 180
@@ -54,7 +54,7 @@ class Site:
         self.services.power_on()  # It has the network's switch.
         with ThreadPoolExecutor() as pool:
             list(pool.map(Machine.power_on, (self.workstation, *self.hosts)))
-        self.services.run("/usr/bin/python3 /media/test/providers.py &> /dev/null &")
+        self.services.run(f"{PYTHON} /media/test/providers.py &> /dev/null &")
 
     def bring_wheel(self, source: str, page: Page) -> None:
         """Put the wheel of the `checkout` or the `release` on the workstation, under the name that the page uses."""

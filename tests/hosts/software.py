@@ -36,7 +36,7 @@ def has_release() -> bool:
 
 def prepare_release(shelf: Path) -> None:
     """Put the release on the shelf. It never changes, so the tests' cache keeps its installation."""
-    files = (Path(__file__), Path(built.__file__), built.ROOT / "requirements.lock")
+    files = (Path(__file__), Path(built.__file__))
     folder = built.kept("host-release", (sys.version, *map(Path.read_bytes, files)), _build_release)
     built.link_or_copy(*folder.iterdir(), into=shelf)
 
@@ -48,13 +48,13 @@ def _build_release(shelf: Path) -> None:
     built.run("tar", "-xf", "release.tar", cwd=source)
     wheel = built.build_wheel(source / "packaging" / "host", shelf / "release")
     shutil.copy(source / "docs" / "hosts" / "install.md", shelf / RELEASE_GUIDE)
+    _install(shelf, wheel, TEST_CACHE / f"kernels-of-{RELEASE}", source / "requirements.lock")
     shutil.rmtree(source)
-    _install(shelf, wheel, TEST_CACHE / f"kernels-of-{RELEASE}")
 
 
 def prepare_this_version(shelf: Path) -> None:
     (shelf / "checkout").mkdir()
-    _install(shelf, Path(shutil.copy(built.wheel("kibubu-host"), shelf / "checkout")), built.kernels())
+    _install(shelf, Path(shutil.copy(built.wheel("kibubu-host"), shelf / "checkout")), built.kernels(), built.LOCK)
 
 
 def own_packages(site: Path) -> list[Path]:
@@ -62,9 +62,9 @@ def own_packages(site: Path) -> list[Path]:
     return [path for pattern in patterns for path in site.glob(pattern)]
 
 
-def _install(shelf: Path, wheel: Path, kernels: Path) -> None:
+def _install(shelf: Path, wheel: Path, kernels: Path, lock: Path) -> None:
     for extras in _EXTRAS:
-        folder = built.make_environment(shelf / environment_name(wheel, extras), f"{wheel}{extras}")
+        folder = built.make_environment(shelf / environment_name(wheel, extras), f"{wheel}{extras}", lock=lock)
         site, python = built.site_packages(folder), folder / "bin" / "python"
         built.run(python, "-c", _COMPILE, *own_packages(site))
         for place, script in built.WARM_UP.items() if extras else ():

@@ -174,7 +174,7 @@ def _restore_on_new_hosts(site: Site) -> None:
 
 _S3_SERVER = """
 export PYTHONPATH=/media/libraries S3_IGNORE_SUBDOMAIN_BUCKETNAME=true
-/usr/bin/python3 -m moto.server -H services -p 9000 &> /srv/s3.log &
+python3 -m moto.server -H services -p 9000 &> /srv/s3.log &
 until curl -s http://services:9000/moto-api/ > /dev/null; do kill -0 $!; sleep 0.2; done
 """
 

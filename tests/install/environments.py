@@ -23,6 +23,7 @@ from cluster.packages import TEST_CACHE
 from tests.kernels import BYTECODE, UNUSED_S_MAX
 
 ROOT = Path(__file__).resolve().parents[2]
+LOCK = ROOT / "requirements.lock"
 PACKAGING = ROOT / "deploy" / "packaging"
 PROJECTS = {"kibubu": ROOT, "kibubu-host": PACKAGING / "host", "kibubu-client": PACKAGING / "client"}
 # Taken before any test moves HOME, for there are pip's settings and uv's cache.
@@ -113,18 +114,18 @@ def wheel(name: str) -> Path:
 
 
 @functools.cache
-def _locked_versions() -> Path:
+def _locked_versions(lock: Path) -> Path:
     """As constraints: they add nothing to what a package asks for, and tomorrow's releases change no test."""
-    lines = (ROOT / "requirements.lock").read_text(encoding="utf-8").splitlines()
-    path = scratch() / "constraints.txt"
+    lines = lock.read_text(encoding="utf-8").splitlines()
+    path = Path(tempfile.mkdtemp(dir=scratch()), "constraints.txt")
     path.write_text("\n".join(line.rstrip(" \\") for line in lines if line[:1].isalpha()), encoding="utf-8")
     return path
 
 
-def make_environment(folder: Path, requirement, *, python=sys.executable, dependencies_only=False) -> Path:
+def make_environment(folder: Path, requirement, *, python=sys.executable, dependencies_only=False, lock=LOCK) -> Path:
     """`requirement` is a wheel's path, perhaps with [extras]. With `dependencies_only` the package is left to pip."""
     uv("venv", "--relocatable", "--python", python, folder)
-    uv("pip", "install", "--python", folder, "--constraints", _locked_versions(), "pip", requirement)
+    uv("pip", "install", "--python", folder, "--constraints", _locked_versions(lock), "pip", requirement)
     if dependencies_only:
         uv("pip", "uninstall", "--python", folder, Path(requirement).name.split("-")[0])
     bring_bytecode(folder)

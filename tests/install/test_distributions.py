@@ -79,7 +79,8 @@ def test_all_places_name_the_same_pythons():
     oldest, newest = (int(version.removeprefix("3.")) for version in (VERSIONS[0], VERSIONS[-1]))
     assert PROJECT["requires-python"] == f">=3.{oldest},<3.{newest + 1}"
     assert f"(3, {oldest}) <= sys.version_info < (3, {newest + 1})" in (ROOT / "Makefile").read_text(encoding="utf-8")
-    assert f"Python 3.{oldest} to 3.{newest}" in (ROOT / "docs" / "operate" / "install.md").read_text(encoding="utf-8")
+    assert (ROOT / ".python-version").read_text(encoding="utf-8").strip() in VERSIONS
+    assert f"Python {' or '.join(VERSIONS)}" in (ROOT / "docs" / "operate" / "install.md").read_text(encoding="utf-8")
 
 
 def test_uv_gets_the_settings_of_pip(tmp_path, monkeypatch):

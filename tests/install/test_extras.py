@@ -132,7 +132,7 @@ def test_the_processes_work_with_their_extra_alone_and_the_command_with_none(lea
 
 @pytest.fixture
 def stranger(tmp_path):
-    """With the program of docs/operate/install.md. The oldest libraries have no wheels for the newest Pythons."""
+    """With the program of docs/operate/install.md."""
 
     def install(folder):
         uv("venv", "--python", sys.executable, folder)

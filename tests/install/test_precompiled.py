@@ -24,10 +24,6 @@ def committed():
     files = precompiled.read()
     digests = {name.split("-")[1] for name in files}
     is_current = digests == {of_ledger.cache.digest, of_fraud.cache.digest}
-    changes = (precompiled.ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
-    is_release = "\n- " not in changes.partition("## [Unreleased]")[2].partition("\n## ")[0]
-    if not is_current and not is_release and sys.version_info[:2] != (3, 11):
-        pytest.skip("only the kernels for Python 3.11 must be current between releases")
     assert is_current, "the kernels' sources have changed: run `make precompiled`"
     return files
 

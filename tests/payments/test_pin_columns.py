@@ -28,7 +28,7 @@ def test_it_agrees_with_the_library(key_bytes: int) -> None:
     accounts = [rng.getrandbits(rng.randint(1, 63)) for _ in range(500)]
     pins = [f"{rng.randrange(10_000):04}" for _ in accounts]
     set_under = [rng.choice([*keys, foreign]) for _ in accounts]
-    verifiers = list(map(pin_rules.verifier, set_under, accounts, pins))
+    verifiers = list(map(pin_rules.verifier, set_under, accounts, pins, strict=True))
     assert compared(tuple(keys), accounts, pins, verifiers) == [key != foreign for key in set_under]
 
 

@@ -83,7 +83,7 @@ def _call(name: str, value: Any) -> Iterator[str]:
         return
     try:
         parameters = inspect.signature(value).parameters.values()
-    except (TypeError, ValueError):  # of C
+    except TypeError, ValueError:  # of C
         return
     yield name
     for one in parameters:

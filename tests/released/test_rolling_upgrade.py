@@ -79,7 +79,7 @@ class Traffic(Wallets):
         """Pay before, during and after the block, and assert that every payment succeeds."""
         schedules = ArrivalSchedule(math.inf, MIX_PER_S), ArrivalSchedule(math.inf, OTHERS_PER_S)
         loads = CallLoad(self._pay_mix, CALLERS), CallLoad(lambda _: next(self._others)(), 2 * OTHERS_PER_S)
-        running = asyncio.gather(*map(CallLoad.follow, loads, schedules))
+        running = asyncio.gather(*map(CallLoad.follow, loads, schedules, strict=True))
         try:
             await asyncio.sleep(STEADY_S)
             yield

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import grpc
 from prometheus_client import CollectorRegistry
@@ -48,11 +48,8 @@ class ServedNode:
         self.node.store.close()
 
 
-Made = TypeVar("Made", bound=ServedNode)
-
-
 @asynccontextmanager
-async def running(made: Made) -> AsyncIterator[Made]:
+async def running[Made: ServedNode](made: Made) -> AsyncIterator[Made]:
     await made.server.start()
     try:
         yield made

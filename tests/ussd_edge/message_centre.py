@@ -71,7 +71,7 @@ class MessageCentre(ABC):
                     self.bound(writer)
                 if command == UNBIND or (command == BIND and status):
                     return
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             return
         finally:
             writer.close()

@@ -60,7 +60,7 @@ def json_fields(raw: bytes, *, fold: bool = False) -> Fields:
     """Return the strings, integers and booleans of a JSON object as strings. All other values are left out."""
     try:
         pairs = json.loads(raw.decode("utf-8"), object_pairs_hook=_Pairs, parse_constant=_no_constant)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise BadRequestError("body: must be a JSON object in UTF-8") from None
     if not isinstance(pairs, _Pairs):
         raise BadRequestError("body: must be a JSON object in UTF-8")

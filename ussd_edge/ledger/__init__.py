@@ -133,9 +133,9 @@ class LedgerAnswers:
         call = PaymentAnswers(self.reader, ids, self._shown).answer(ask) if is_payment else self._dispatch(ask, ids)
         try:
             return await self.deadlines.wait(call, until_s)
-        except (UnknownOutcomeError, TimeoutError):
+        except UnknownOutcomeError, TimeoutError:
             return Answer(NOT_APPLIED if kind in _READS else UNKNOWN)
-        except (NotAppliedError, InvalidRequestError):
+        except NotAppliedError, InvalidRequestError:
             return Answer(NOT_APPLIED)
 
     async def _dispatch(self, ask: asks.AskOfLedger, ids: StepIds) -> Answer:

@@ -207,7 +207,7 @@ class Connection:
         await asyncio.wait([self._reading])
 
     def _hang_up(self) -> None:
-        if self.is_open:  # In Python 3.11 a TLS transport that was closed twice raises in `abort`.
+        if self.is_open:
             self._writer.close()
 
     def _write(self, octets: bytes) -> None:
@@ -229,7 +229,7 @@ class Connection:
                     self._on_response(code & ~_RESPONSE, status, sequence, body)
                 else:
                     self._on_request(code, sequence, body)
-        except (asyncio.IncompleteReadError, OSError):
+        except asyncio.IncompleteReadError, OSError:
             pass  # the link binds again
         finally:
             self._hang_up()

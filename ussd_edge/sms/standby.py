@@ -246,7 +246,7 @@ async def _earlier(client: Client, shard: Shard) -> EarlierShard:
     while True:
         try:
             progress = await client.outbox_progress(shard)
-        except (NotAppliedError, UnknownOutcomeError):
+        except NotAppliedError, UnknownOutcomeError:
             await asyncio.sleep(RENEW_EVERY_S)  # without a leader no message is sent anyway
         else:
             place = (progress.next_position, progress.next_offset)

@@ -141,5 +141,5 @@ class BusinessTraffic(Activity):
         try:
             async with self._http.request("POST" if body else "GET", url, json=body, headers=headers) as response:
                 return dict(json.loads(await response.read())) if response.ok else {}
-        except (aiohttp.ClientError, TimeoutError):
+        except aiohttp.ClientError, TimeoutError:
             return {}

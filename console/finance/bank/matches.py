@@ -137,7 +137,7 @@ class Matches:
         matched = self._settled(c.day, sa.func.count(c.id.distinct()), total(c.amount_minor)).group_by(c.day)
         return in_ledger, set(map(tuple, self._records.rows(matched)))
 
-    def _settled(self, *columns: sa.ColumnElement[Any]) -> sa.Select[Any]:
+    def _settled(self, *columns: sa.ColumnElement[Any]) -> sa.Select[*tuple[Any, ...]]:
         both = settled_issues.join(settlements, settlements.c.number == settled_issues.c.settlement)
         return sa.select(*columns).select_from(both).where(settlements.c.currency == self._scope.letters, _IS_ACTIVE)
 

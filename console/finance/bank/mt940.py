@@ -161,7 +161,7 @@ def _parsed(number: int, tag: str, value: str) -> mt940.models.Transactions:
     parsed = mt940.models.Transactions(tags=_TAGS, options=_OPTIONS)
     try:
         parsed.parse(f":{tag}:{value}")
-    except (RuntimeError, ValueError, InvalidOperation):
+    except RuntimeError, ValueError, InvalidOperation:
         raise TableError(f"line {number}: has no valid date, C or D, and amount: {quoted(value)}") from None
     return parsed
 

@@ -105,7 +105,7 @@ def own_key(path: Path, name: str, token: str) -> bytes:
     try:
         sealed = (folder_of(path) / f"{name}.key").read_bytes()
         key = serialization.load_pem_private_key(sealed, token.encode())
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return b""
     return key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()

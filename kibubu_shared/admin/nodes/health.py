@@ -61,7 +61,7 @@ def answers_http(url: str) -> bool:
     try:
         with open_cluster_url(url, timeout_s=_PROBE_TIMEOUT_S) as answer:
             return 200 <= int(answer.status) < 300
-    except (urllib.error.URLError, OSError, ValueError):
+    except urllib.error.URLError, OSError, ValueError:
         return False
 
 

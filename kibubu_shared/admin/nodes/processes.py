@@ -45,7 +45,7 @@ def read_pid_file(path: Path) -> PidRecord | None:
         raw = json.loads(path.read_text(encoding="utf-8"))
         fields = str(raw["name"]), int(raw["pid"]), float(raw["create_time_s"]), tuple(raw["command"])
         return PidRecord(*fields, str(raw.get("boot_and_ticks", "")))
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return None
 
 
@@ -57,7 +57,7 @@ def find_process(path: Path) -> psutil.Process | None:
     try:
         process = psutil.Process(started.pid)
         return process if _is_same(process, started) and not _is_dead(process) else None
-    except (psutil.NoSuchProcess, ProcessLookupError):
+    except psutil.NoSuchProcess, ProcessLookupError:
         return None
 
 

@@ -18,7 +18,6 @@ from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.business.v1.operations_pb2 import Operation
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from kibubu_shared.process.tasks import run_together
 from node.outputs.callbacks import limits, records
 from node.outputs.callbacks.causes import Cause, Causes
 from node.outputs.callbacks.deliveries import (
@@ -98,7 +97,9 @@ class Dispatcher:
 
     async def run(self) -> None:
         """Dispatch until the term ends, and then raise an ExceptionGroup of ServiceErrors."""
-        await run_together([self.writer.run(), self._load_outboxes(), self._follow()])
+        async with asyncio.TaskGroup() as group:
+            for work in (self.writer.run, self._load_outboxes, self._follow):
+                group.create_task(work())
 
     async def _load_outboxes(self) -> None:
         for page in records.OUTBOX.pages(self._store):

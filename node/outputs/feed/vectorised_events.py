@@ -173,7 +173,7 @@ class PaymentColumns:
         }  # fmt: skip
         outcome = {
             "position": self._positions, "receipt": self._receipts, "status": records["status"],
-            **{field: tuple(map(packed_taxes, names, amounts)) for field, names, amounts in self._taxes()},
+            **{field: tuple(map(packed_taxes, names, amounts, strict=True)) for field, names, amounts in self._taxes()},
         }  # fmt: skip
         return {
             "state": self._states, "payer_account": records["payer_account"], "payee_account": records["payee_account"],
@@ -193,7 +193,9 @@ class PaymentColumns:
     def full(self, outcomes: Int64s) -> dict[str, Any]:
         """Return all columns but the remaining daily limit. `outcomes` are those of the legs, or of their ends."""
         event, people, payments, records = self.brief(), self._people(), self._payments, self._records
-        signs = np.array([one.signer for one in map(terms_of, records["kind"].tolist(), records["signer"].tolist())])
+        signs = np.array(
+            [one.signer for one in map(terms_of, records["kind"].tolist(), records["signer"].tolist(), strict=True)]
+        )
         signers = np.where(signs == Signer.PAYER, records["payer_account"], records["payee_account"])
         shown = self._balances(signers, payments.outcomes) * (signs != Signer.NOBODY)
         stops_ns = records["stop_s"].astype(np.int64) * NS

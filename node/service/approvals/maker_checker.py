@@ -23,7 +23,7 @@ from kibubu.raft.v1 import raft_pb2
 
 from node.service.approvals.maker_checker_rules import Allowances, Use
 from node.service.limits import PROPOSALS_SHOWN_MAX
-from node.service.records.record_type import K, RecordType, RecordVersion, V, writes_of
+from node.service.records.record_type import RecordType, RecordVersion, writes_of
 from node.service.rpc.admission import Admission
 from node.service.rpc.auth import AuthContext, is_same_person, person_key, person_of, role_of
 from node.service.rpc.roles import STAFF
@@ -168,7 +168,7 @@ class MakerChecker:
         return Objection.NONE if is_covered else found
 
 
-def write_once(record_type: RecordType[K, V], key: K, value: V, author: str, id_space: str) -> raft_pb2.Command:
+def write_once[K, V](record_type: RecordType[K, V], key: K, value: V, author: str, id_space: str) -> raft_pb2.Command:
     """Return a command that writes a record unless it exists. A retry has the same request ID, so it succeeds."""
     content = hashlib.sha256(record_type.encode(value)).hexdigest()
     request_id = derived_request_id(id_space, "put", record_type.key(key), author, content)

@@ -120,7 +120,7 @@ async def _read_responses(call: Any, waiting: Waiting) -> None:
             first = waiting.popleft()
             if not first.done():
                 first.set_result(answer)
-    except (grpc.aio.AioRpcError, asyncio.CancelledError):
+    except grpc.aio.AioRpcError, asyncio.CancelledError:
         pass  # The status code is passed to the waiting requests below.
     error = grpc.aio.AioRpcError(
         await call.code(), grpc.aio.Metadata(), grpc.aio.Metadata(), details=await call.details()

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import date, datetime
 from enum import IntEnum
-from typing import Any, TypeVar
+from typing import Any
 
 from kibubu_client.country_clock import clock_of
 from kibubu_client.currencies import CURRENCIES, currency_of_ledger
@@ -27,7 +27,6 @@ from node.storage.books.ledger_store import LedgerStore
 
 BY_CURRENCY = "currencies"
 CurrencyAmounts = tuple[tuple[int, str, int], ...]  # the ledger, name and value of each amount
-Minor = TypeVar("Minor", int, float)
 KIND, KEY = "fraud_rules", "all"
 RULE_REASON_FIRST = 200  # Reason codes below this are model features; the others are rules.
 LISTED_MAX = 1_000
@@ -39,7 +38,7 @@ class DefaultAmount(int):
     """An amount in minor units of KES that the operator has not set."""
 
 
-def amount_in(ledger: int, name: str, general: Minor, amounts: CurrencyAmounts) -> Minor:
+def amount_in[Minor: (int, float)](ledger: int, name: str, general: Minor, amounts: CurrencyAmounts) -> Minor:
     """Return a named amount in a ledger's currency. `general` is its value at the top of the setting.
 
     An amount in the table `currencies.GHS` applies to that currency. An amount at the top of a setting applies to every

@@ -8,17 +8,16 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_left
 from collections.abc import AsyncIterator, Iterable, Iterator
-from typing import TypedDict, TypeVar
+from typing import TypedDict
 
 from kibubu.business.v1.accounts_pb2 import Window
 from kibubu.business.v1.common_pb2 import REASON_INVALID
 
 from node.service.limits import WINDOW_COUNTED_MAX, WINDOW_DEFAULT, WINDOW_MAX, WINDOW_WALK_MAX
 from node.service.operations.refusals import RefusedError
-from node.service.records.record_type import K, RecordType, RecordVersion
+from node.service.records.record_type import RecordType, RecordVersion
 from node.storage.books.ledger_store import LedgerStore
 
-T = TypeVar("T")
 STEP_ITEMS = 16
 ALL_TIME = Window()  # a period without limits
 
@@ -30,7 +29,7 @@ class Count(TypedDict):
     is_count_cut: bool
 
 
-async def page_of(
+async def page_of[T](
     items: Iterable[T | None], window: Window, counted_max: int = WINDOW_COUNTED_MAX
 ) -> tuple[list[T], Count]:
     """Return the items in the window, and the total count. A None in `items` is a scanned item that did not match."""
@@ -57,7 +56,7 @@ async def page_of(
     return inside, Count(available=available, is_count_cut=False)
 
 
-async def paced(items: Iterable[T]) -> AsyncIterator[T]:
+async def paced[T](items: Iterable[T]) -> AsyncIterator[T]:
     for number, item in enumerate(items, 1):
         yield item
         if not number % STEP_ITEMS:
@@ -68,7 +67,9 @@ def is_within(window: Window, time_ns: int) -> bool:
     return window.from_time_ns <= time_ns and (not window.to_time_ns or time_ns < window.to_time_ns)
 
 
-def appended(store: LedgerStore, record_type: RecordType[K, T], key: K, window: Window) -> Iterator[RecordVersion[T]]:
+def appended[K, T](
+    store: LedgerStore, record_type: RecordType[K, T], key: K, window: Window
+) -> Iterator[RecordVersion[T]]:
     """Yield a record's versions from the window's period, newest first. Some lists have a version for each item."""
     version = record_type.version(store, key)
     if window.to_time_ns:

@@ -10,7 +10,6 @@ import hashlib
 from collections.abc import Callable, Sequence
 from functools import partial
 from operator import attrgetter
-from typing import TypeVar
 
 from kibubu.business.v1.accounts_pb2 import BatchRow, Bill, Consent, StoredBatchPart, StoredBill, StoredConsent
 from kibubu.business.v1.callbacks_pb2 import Delivery, Event
@@ -28,7 +27,6 @@ from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.personal_data import Fields
 
 Named = Operation | Consent | Bill | BatchRow | StoredConsent | StoredBill | StoredBatchPart
-N = TypeVar("N", bound=Named)
 _CUSTOMER = int(AccountKind.CUSTOMER)
 _NOTES = (
     "order.change_account.status_note", "order.change_account.holder_note",
@@ -41,7 +39,7 @@ def is_looked_up(store: LedgerStore, account: int) -> bool:
     return store.account_kind(account) == _CUSTOMER and store.rules >= SAFEGUARDS
 
 
-def remove_names(store: LedgerStore, record: N) -> N:
+def remove_names[N: Named](store: LedgerStore, record: N) -> N:
     """Remove the customers' names from a record, and return it."""
     for party in _parties(record):
         if party.name and is_looked_up(store, party.account_number):
@@ -60,7 +58,7 @@ def current_name(view: LedgerView, party: Party) -> str:
     return view.parties.name_of(party.account_number) if is_looked_up(view.store, party.account_number) else party.name
 
 
-def add_names(view: LedgerView, record: N) -> N:
+def add_names[N: Named](view: LedgerView, record: N) -> N:
     """Put the customers' current names into a record, and return it. They replace any that were stored."""
     for party in _parties(record):
         if (account := party.account_number) and is_looked_up(view.store, account):

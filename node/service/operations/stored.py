@@ -17,10 +17,10 @@ from kibubu.business.v1.operations_pb2 import AccountOperationsPage as Page
 
 from node.ledger.ruleset import SAFEGUARDS
 from node.service import sources
-from node.service.operations.personal_data import DETAILS, N, remove_names, take_details
+from node.service.operations.personal_data import DETAILS, Named, remove_names, take_details
 from node.service.operations.posted import Posted, posted_payments
 from node.service.records.codecs import BYTES_KEY, TEXT_KEY, JsonRecord, plain_proto, versioned_json, versioned_proto
-from node.service.records.record_type import K, RecordType
+from node.service.records.record_type import RecordType
 from node.service.records.transaction import Transaction
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
@@ -108,7 +108,7 @@ class Draft(Transaction):
         if (details := take_details(self._store, operation)) is not None:
             self.overwrite(DETAILS, operation.operation_id, details)
 
-    def append_unnamed(self, record_type: RecordType[K, N], key: K, value: N) -> None:
+    def append_unnamed[K, N: Named](self, record_type: RecordType[K, N], key: K, value: N) -> None:
         """Write a new version of a record, without the names of the customers in it."""
         self.append(record_type, key, remove_names(self._store, deepcopy(value)))
 

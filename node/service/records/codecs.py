@@ -8,14 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 from google.protobuf.message import Message
-
-V = TypeVar("V")
-M = TypeVar("M", bound=Message)
-J = TypeVar("J", bound="JsonRecord")
 
 TEXT_KEY: Callable[[str], str] = str
 NUMBER_KEY: Callable[[int], str] = str  # an account number, for example
@@ -24,7 +20,7 @@ BYTES_KEY: Callable[[bytes], str] = bytes.hex
 
 
 @dataclass(frozen=True, slots=True)
-class Codec(Generic[V]):
+class Codec[V]:
     """The functions that encode and decode a record's body."""
 
     encode: Callable[[V], bytes]
@@ -44,17 +40,17 @@ TEXT: Codec[str] = Codec(str.encode, bytes.decode, str)
 DECIMAL: Codec[int] = Codec(b"%d".__mod__, int, int)
 
 
-def plain_json(value_type: type[V]) -> Codec[V]:
+def plain_json[V](value_type: type[V]) -> Codec[V]:
     """Return a codec for compact JSON without a format version."""
     return Codec(msgspec.json.encode, msgspec.json.Decoder(value_type).decode, value_type)
 
 
-def plain_proto(message_type: type[M]) -> Codec[M]:
+def plain_proto[M: Message](message_type: type[M]) -> Codec[M]:
     """Return a codec for a protobuf message without a format version."""
     return Codec(message_type.SerializeToString, message_type.FromString, message_type)
 
 
-def versioned_json(
+def versioned_json[J: "JsonRecord"](
     record_type: type[J], format_version: int = 1, *, indented: bool = False, sorts_maps: bool = False
 ) -> Codec[J]:
     """Return a codec for JSON with a `format` field. Indent records that an approver compares line by line."""
@@ -73,7 +69,7 @@ def versioned_json(
     return Codec(encode if indented else compact, decode, record_type, format_version)
 
 
-def versioned_proto(message_type: type[M], format_version: int = 1) -> Codec[M]:
+def versioned_proto[M: Message](message_type: type[M], format_version: int = 1) -> Codec[M]:
     """Return a codec for a protobuf message with a `format` field, which encoding sets."""
 
     def encode(message: Any) -> bytes:
@@ -90,7 +86,7 @@ def versioned_proto(message_type: type[M], format_version: int = 1) -> Codec[M]:
     return Codec(encode, decode, message_type, format_version)
 
 
-def prefixed_proto(message_type: type[M], format_version: int = 1) -> Codec[M]:
+def prefixed_proto[M: Message](message_type: type[M], format_version: int = 1) -> Codec[M]:
     """Return a codec that writes one byte for the format version, followed by a protobuf message."""
     prefix = bytes([format_version])
 

@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 from node.ledger.history import Document
 from node.storage.books.ledger_store import LedgerStore
 
 _log = logging.getLogger("kibubu.service")
-Setting = TypeVar("Setting")
 
 
-class InForce(Generic[Setting]):
+class InForce[Setting]:
     """A callable that returns a setting's current value, by calling `parse` on its newest document.
 
     `default` applies while no document exists. If `parse` raises ValueError, the previous value stays in force, so that

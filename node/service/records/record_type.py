@@ -30,7 +30,6 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections.abc import Callable, Iterable, Iterator
-from typing import Generic, ParamSpec, TypeVar
 
 from kibubu.raft.v1 import raft_pb2
 from msgspec import Struct
@@ -41,10 +40,6 @@ from node.service import sources
 from node.service.records.codecs import Codec
 from node.storage.books.ledger_reader import DOCUMENTS_PAGE_MAX, NO_LAST_KEY, LedgerReader
 from node.storage.books.personal_data import CONVERTERS, Fields
-
-K = TypeVar("K")
-V = TypeVar("V")
-P = ParamSpec("P")
 
 RETENTIONS: dict[str, Callable[[bytes], bool]] = {}  # see node/storage/archiver.py
 JOINED: set[str] = set()  # the types that are declared with `is_joined`
@@ -58,7 +53,7 @@ def never(value: object) -> bool:
     return False
 
 
-class RecordVersion(Struct, Generic[V], frozen=True, gc=False):
+class RecordVersion[V](Struct, frozen=True, gc=False):
     """One stored version of a record. The body is decoded each time that `value` is read."""
 
     key: str
@@ -74,7 +69,7 @@ class RecordVersion(Struct, Generic[V], frozen=True, gc=False):
         return self._codec.decode(self.body)
 
 
-class RecordType(Generic[K, V]):
+class RecordType[K, V]:
     """A stored name with the encoding of its keys and bodies. The codec holds the format version."""
 
     def __init__(
@@ -237,7 +232,7 @@ def writes_of(command: raft_pb2.Command) -> list[raft_pb2.PutDocument]:
     ]
 
 
-async def long_read(store: LedgerReader, read: Callable[P, V], *arguments: P.args, **named: P.kwargs) -> V:
+async def long_read[**P, V](store: LedgerReader, read: Callable[P, V], *arguments: P.args, **named: P.kwargs) -> V:
     """Run a read of many records, in a thread if it may need the archive's files."""
     if store.database.archived_position:
         return await asyncio.to_thread(read, *arguments, **named)

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import accumulate, count, pairwise, repeat, starmap
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from kibubu.raft.v1 import raft_pb2
 
@@ -22,13 +22,12 @@ from node.ledger.records import TRANSFER
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.service import sources
 from node.service.limits import OUTCOME_WAIT_S
-from node.service.records.record_type import JOINED, K, RecordType, V, put_all_command, put_command
+from node.service.records.record_type import JOINED, RecordType, put_all_command, put_command
 from node.service.rpc.admission import Admission, Applied
 from node.service.rpc.audit import Actor, current_actor, jointly, write_for
 from node.service.rpc.errors import NotAppliedError, UnknownOutcomeError
 from node.storage.books.ledger_reader import LedgerReader
 
-T = TypeVar("T", bound="Transaction")
 _REQUEST_ID = struct.Struct(">Q6sH")
 _Name = tuple[str, str]  # of the record type, and the stored key
 _Version = tuple[int, bytes | None]  # the number and the body; (0, None) if the record does not exist
@@ -54,19 +53,19 @@ class Transaction:
         self._writes: list[tuple[_Name, _Version | None, int, bytes]] = []
         self._written: set[_Name] = set()
 
-    def read(self, record_type: RecordType[K, V], key: K) -> V | None:
+    def read[K, V](self, record_type: RecordType[K, V], key: K) -> V | None:
         body = self._current((record_type.name, record_type.key(key)))[1]
         return None if body is None else record_type.value_in(body)
 
-    def read_or_empty(self, record_type: RecordType[K, V], key: K) -> V:
+    def read_or_empty[K, V](self, record_type: RecordType[K, V], key: K) -> V:
         body = self._current((record_type.name, record_type.key(key)))[1]
         return record_type.codec.empty() if body is None else record_type.decode(body)
 
-    def version(self, record_type: RecordType[K, V], key: K) -> int:
+    def version[K, V](self, record_type: RecordType[K, V], key: K) -> int:
         """Return the record's version including this transaction's writes, or 0 if it does not exist."""
         return self._current((record_type.name, record_type.key(key)))[0]
 
-    def read_ahead(self, record_type: RecordType[K, V], keys: Iterable[K]) -> None:
+    def read_ahead[K, V](self, record_type: RecordType[K, V], keys: Iterable[K]) -> None:
         """Fetch records that will be read or written. One look-up finds all those that do not exist."""
         kind, stored_keys = record_type.name, [*map(record_type.key, keys)]
         for key, version in zip(stored_keys, self._store.current_versions(kind, stored_keys), strict=True):
@@ -75,21 +74,21 @@ class Transaction:
             else:
                 self._newest.setdefault((kind, key), (0, None))
 
-    def put(self, record_type: RecordType[K, V], key: K, value: V) -> None:
+    def put[K, V](self, record_type: RecordType[K, V], key: K, value: V) -> None:
         """Write a record. Of several puts to one key, only the last becomes a version."""
         name = record_type.name, record_type.key(key)
         self._write(name, record_type.encode(value), name not in self._written)
 
-    def put_if_changed(self, record_type: RecordType[K, V], key: K, value: V) -> None:
+    def put_if_changed[K, V](self, record_type: RecordType[K, V], key: K, value: V) -> None:
         name, body = (record_type.name, record_type.key(key)), record_type.encode(value)
         if body != self._current(name)[1]:
             self._write(name, body, name not in self._written)
 
-    def append(self, record_type: RecordType[K, V], key: K, value: V) -> None:
+    def append[K, V](self, record_type: RecordType[K, V], key: K, value: V) -> None:
         """Write a new version of a record, even if this transaction has written one already."""
         self._write((record_type.name, record_type.key(key)), record_type.encode(value), True)
 
-    def overwrite(self, record_type: RecordType[K, V], key: K, value: V) -> None:
+    def overwrite[K, V](self, record_type: RecordType[K, V], key: K, value: V) -> None:
         """Write a new version unconditionally, which needs no read. The transaction's reads do not see it."""
         name = record_type.name, record_type.key(key)
         self._add(name, self._newest.get(name), -len(self._writes), record_type.encode(value))
@@ -133,7 +132,7 @@ class Transaction:
         unread = [key for key, (version, _) in writes.items() if version < 0]
         current = dict(zip(unread, self._store.current_versions(kind, unread), strict=True)) if unread else {}
         versions, bodies = zip(*writes.values(), strict=True)
-        return put_all_command(kind, writes, bodies, self._author, map(current.get, writes, versions))
+        return put_all_command(kind, writes, bodies, self._author, map(current.get, writes, versions, strict=True))
 
     async def commit(self, admission: Admission) -> bool:
         """Log the transaction, and return whether the ledger accepted it. Raises a ServiceError."""
@@ -207,7 +206,7 @@ class QueuedCall:
     has_written: bool = False  # in the current transaction
 
 
-class Writer(Generic[T]):
+class Writer[T: "Transaction"]:
     """The base of a single writer, which queues callers' changes and logs them in batches.
 
     The next transaction begins only when the previous log entry is applied, and an entry is proposed only in the term

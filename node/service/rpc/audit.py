@@ -20,7 +20,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, S
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any, TypeVar
+from typing import Any
 from weakref import ref
 
 import numpy as np
@@ -31,7 +31,6 @@ from node.ledger.entry import PAYMENT_TICK_NS
 from node.ledger.records import PAYMENT, TRANSFER
 from node.service import sources
 
-T = TypeVar("T")
 _NOTHING = range(0)
 INDEX_KIND, INDEX_KEY = "audit_index", "all"
 WINDOW_MS = 1_000
@@ -93,7 +92,7 @@ def current_actor() -> Actor | None:
     return who if isinstance(who, Actor) else None
 
 
-def for_same_actor(work: Callable[[], Awaitable[T]]) -> Coroutine[Any, Any, T]:
+def for_same_actor[T](work: Callable[[], Awaitable[T]]) -> Coroutine[Any, Any, T]:
     """Wrap work for a new task, so that its submissions are attributed to the current call's person.
 
     `work` is called within the task, because a task that is cancelled before it starts would never await a coroutine.

@@ -5,7 +5,6 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Sequence
 from enum import IntEnum
-from typing import TypeVar
 
 import numpy as np
 import numpy.typing as npt
@@ -22,7 +21,6 @@ _WORD_MAX = (1 << 64) - 1
 _STATUS_NAMES = {status.value: status.name.lower() for status in Status}
 _ROW_BY_ROW_MAX = 4
 NOT_FOUND = 65_535  # the TransferResult.status for an unknown transfer ID
-_Response = TypeVar("_Response")
 Marks = npt.NDArray[np.bool_]  # one for each transfer
 
 
@@ -35,7 +33,7 @@ def id_from_bytes(raw: bytes, field: str, *, may_be_empty: bool = False) -> int:
     return int.from_bytes(raw, "big")
 
 
-def with_status(response: Callable[..., _Response], status: PaymentStatus, **fields: object) -> _Response:
+def with_status[Response](response: Callable[..., Response], status: PaymentStatus, **fields: object) -> Response:
     """Return a response with a status, the status's name and these other fields."""
     return response(status=status, status_name=status.name.lower(), **fields)
 

@@ -9,7 +9,7 @@ import logging
 import traceback
 from collections.abc import Callable, Sequence
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any
 
 import grpc
 from kibubu.payments.v1 import payments_pb2
@@ -24,7 +24,6 @@ from node.storage.damage import STORAGE_FAILURES
 _log = logging.getLogger("kibubu.service")
 READY_POLL_S = 0.002
 READY_POLLS_MAX = 100
-_Method = TypeVar("_Method", bound=Callable[..., Any])
 
 
 class Guard:
@@ -126,7 +125,7 @@ class _Guarded:
         return False
 
 
-def leader_only(method: _Method) -> _Method:
+def leader_only[Method: Callable[..., Any]](method: Method) -> Method:
     """Mark a method of a `Servicer` that other nodes refuse, with the leader's address."""
     vars(method)["is_leader_only"] = True
     return method

@@ -8,14 +8,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import TypeVar
 
 from node.consensus.contract import Consensus
 from node.service.limits import READ_WAIT_S
 from node.service.rpc.errors import NotAppliedError
 
 HANDOVER_WAIT_S = 1.0  # the Raft engine itself gives up after half of this
-T = TypeVar("T")
 
 
 class ReadBarrier:
@@ -114,7 +112,7 @@ class AppliedSignal:
                 self._waiting.remove(future)
 
 
-def _resolve(future: asyncio.Future[T], result: T) -> None:
+def _resolve[T](future: asyncio.Future[T], result: T) -> None:
     if not future.done():
         future.set_result(result)
 

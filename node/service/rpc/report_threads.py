@@ -10,12 +10,10 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
 
 from node.service import limits, sources
 from node.service.rpc.errors import QueueFullError
 
-T = TypeVar("T")
 IsOver = Callable[[], bool]
 
 
@@ -26,7 +24,7 @@ class ReportThreads:
         self._pool = ThreadPoolExecutor(limits.REPORT_THREADS, "kibubu-reports")
         self._inside = 0
 
-    async def run(self, work: Callable[[IsOver], T], *, continues: bool = False) -> T:
+    async def run[T](self, work: Callable[[IsOver], T], *, continues: bool = False) -> T:
         """Run `work` in a report thread. It receives a function that returns whether its time is up.
 
         Raises QueueFullError if too many reports are queued, unless `continues` marks a partly read report.
@@ -47,19 +45,19 @@ class ReportThreads:
         self._pool.shutdown(cancel_futures=True)
 
 
-def _with_time_limit(work: Callable[[IsOver], T]) -> T:
+def _with_time_limit[T](work: Callable[[IsOver], T]) -> T:
     end_s = sources.monotonic() + limits.REPORT_S_MAX
     return work(lambda: sources.monotonic() >= end_s)
 
 
 @dataclass(frozen=True, slots=True)
-class _Run(Generic[T]):
+class _Run[T]:
     answer: asyncio.Future[T]
     is_unwanted: threading.Event
     callers: set[object] = field(default_factory=set)
 
 
-class OneAtATime(Generic[T]):
+class OneAtATime[T]:
     """Runs one long job at a time in a thread, and gives all concurrent callers the same result.
 
     `work` receives a function to poll, which returns True once the last caller has gone and the job should stop.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from datetime import UTC, datetime
-from typing import Annotated, Generic, TypeVar
+from typing import Annotated
 
 import msgspec
 from msgspec import Meta, Struct
@@ -26,10 +26,7 @@ class Dated(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         return int(self.effective.timestamp()) * 10**9
 
 
-Terms = TypeVar("Terms", bound=Dated)
-
-
-class DatedSetting(Generic[Terms]):
+class DatedSetting[Terms: Dated]:
     """A kind of dated document. `check` raises ValueError for what the struct's own types cannot express."""
 
     def __init__(self, record: RecordType[str, bytes], shape: type[Terms], check: Callable[[Terms], None]) -> None:
@@ -61,7 +58,7 @@ class DatedSetting(Generic[Terms]):
         return Timeline(store, self)
 
 
-class Timeline(Generic[Terms]):
+class Timeline[Terms: Dated]:
     """Caches the parsed documents of one setting until one of them changes."""
 
     def __init__(self, store: LedgerStore, setting: DatedSetting[Terms]) -> None:

@@ -114,7 +114,7 @@ class Memtable:
         if batch.entry and payments_in(batch.entry):
             keys = decode_entry(batch.entry).payments.view(_KEYED)["key"].tolist()
             references = count(reference_of(batch.position, 0))
-            deque(map(self.payments.setdefault, keys, references), 0)  # a loop that runs in C
+            deque(map(self.payments.setdefault, keys, references, strict=False), 0)  # a loop that runs in C
 
 
 def payment_ids(memtable: Memtable) -> tuple[Int64s, Int64s]:

@@ -259,7 +259,7 @@ class RaftLog:
             following = index.first(upto) if upto < len(index) else 0
         try:
             return following, files.verify(begin, end, used)
-        except (RaftLogCorruptError, FileNotFoundError):
+        except RaftLogCorruptError, FileNotFoundError:
             with self._changing:
                 if begin.segment in files.used:
                     raise

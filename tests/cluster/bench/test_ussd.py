@@ -42,7 +42,7 @@ async def load_of(
         while True:
             try:
                 head = await reader.readuntil(b"\r\n\r\n")
-            except (asyncio.IncompleteReadError, ConnectionError):
+            except asyncio.IncompleteReadError, ConnectionError:
                 break
             length = int(head.lower().split(b"content-length: ")[1].split(b"\r\n")[0])
             form = parse_qs((await reader.readexactly(length)).decode(), keep_blank_values=True)

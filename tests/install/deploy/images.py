@@ -1,7 +1,7 @@
 """Builds the images of deploy/compose.yaml with buildah, and makes the commands that run programs in them.
 
-The base image is a stand-in, made from `debian_base`, so that the tests need no registry. buildah isolates a container
-with chroot, which needs no container engine.
+The base image is a stand-in, made from `debian_base` and this checkout's Python, so that the tests need no registry.
+buildah isolates a container with chroot, which needs no container engine.
 """
 
 import json
@@ -10,8 +10,10 @@ import re
 import shlex
 import shutil
 import ssl
+import sys
 from collections.abc import Mapping
 from pathlib import Path
+from sysconfig import get_python_version
 
 import pytest
 import yaml
@@ -34,7 +36,8 @@ container=$(buildah from scratch)
 root=$(buildah mount $container)
 cp -a "$1/." "$root"
 cp -r etc "$root"
-ln -s python3 "$root/usr/bin/python"
+[ "$2" = /usr ] || { mkdir -p "$root/opt/python" && cp -a "$2/." "$root/opt/python"; }
+ln -s "$(chroot "$root" find /opt /usr -path "*/bin/python$3" -print -quit)" "$root/usr/bin/python"
 chroot "$root" dpkg --purge curl restic
 buildah commit --quiet --rm $container stand-in
 """
@@ -88,7 +91,7 @@ def built_images() -> Images:
 def _build(folder: Path) -> None:
     _configure(folder)
     files = (Path(__file__), _DOCKERFILE, *sorted((folder / "etc").iterdir()))
-    inputs = (debian_base(), run(folder / "buildah", "--version"), *map(Path.read_bytes, files))
+    inputs = (debian_base(), sys.version, run(folder / "buildah", "--version"), *map(Path.read_bytes, files))
     link_or_copy(kept("image-layers", inputs, _build_first_layers) / "store", into=folder)
     for lock in [*folder.glob("store/*.lock"), *folder.glob("store/*/*.lock")]:  # buildah writes these in place.
         Path(shutil.copy(lock, folder / "own")).replace(lock)
@@ -102,7 +105,7 @@ def _build(folder: Path) -> None:
 def _build_first_layers(folder: Path) -> None:
     """Build the base image and the steps that read no source, which buildah then finds in its cache of layers."""
     _configure(folder)
-    _run(folder, "sh", "-ec", _STAND_IN, "stand-in", debian_base(), cwd=folder)
+    _run(folder, "sh", "-ec", _STAND_IN, "stand-in", debian_base(), sys.base_prefix, get_python_version(), cwd=folder)
     (folder / "Dockerfile").write_text(re.search(r"(?ms)^FROM python.*?^(?=ARG )", _DOCKERFILE.read_text())[0])
     _build_image(folder, folder / "empty", folder / "Dockerfile")
 

@@ -64,7 +64,9 @@ def test_every_connection_of_a_burst_needs_tls(tmp_path, caplog):
     async def serve():
         async with await asyncio.get_running_loop().create_server(Greeting, "127.0.0.1", 0, ssl=tls) as server:
             with ExitStack() as stack:
-                return await asyncio.gather(*map(is_greeted, waiting_clients(stack, server, 6), [secure, {}] * 3))
+                return await asyncio.gather(
+                    *map(is_greeted, waiting_clients(stack, server, 6), [secure, {}] * 3, strict=True)
+                )
 
     assert uvloop.run(serve(), loop_factory=ServingLoop) == [True, False] * 3
     assert not [one for one in caplog.records if one.name == "asyncio" and one.levelname == "ERROR"]

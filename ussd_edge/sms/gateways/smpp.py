@@ -164,7 +164,7 @@ def _encoded(text: str, alphabet: str) -> tuple[list[tuple[bytes, int]], int]:
     """
     try:
         sized = [(alphabets.encode(one, alphabet), len(alphabets.GSM_OCTETS[one])) for one in text]
-    except (UnicodeError, KeyError):
+    except UnicodeError, KeyError:
         return [(octets := one.encode(alphabets.UCS2), len(octets)) for one in text], alphabets.UCS2_CODING
     return sized, alphabets.DEFAULT_CODING
 

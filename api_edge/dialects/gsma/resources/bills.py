@@ -46,7 +46,7 @@ async def list_bill_payments(call: Call) -> Response:
     """List the payments of a bill, or of all bills of an account, newest first"""
     response = raise_refusal(await call.request.client.bill_payments(_query(call)))
     operations = await operations_of(call, response.entries)
-    return list_response(list(map(_paid, response.entries, operations)), response)
+    return list_response(list(map(_paid, response.entries, operations, strict=True)), response)
 
 
 async def create_bill_payment(call: Call) -> Response:

@@ -76,7 +76,7 @@ async def _statement(call: Call, type_field: str) -> tuple[list[Json], Counted]:
     if type_field in call.parameters:
         query.kinds.extend(KINDS_OF_TYPE[named_reader("type")(call.parameters[type_field], type_field)])
     response = raise_refusal(await call.request.client.entries(query))
-    return list(map(_line, response.entries, await operations_of(call, response.entries))), response
+    return list(map(_line, response.entries, await operations_of(call, response.entries), strict=True)), response
 
 
 async def operations_of(call: Call, entries: Sequence[Entry]) -> list[Operation | None]:

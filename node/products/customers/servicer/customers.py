@@ -148,7 +148,8 @@ class BackOffice:
 
 
 def registration_message(customer: Customer) -> pb.Registration:
-    fields = asdict(customer) | {"identity": asdict(customer.identity)}
+    fields = asdict(customer)
+    fields["identity"] = asdict(customer.identity)
     del fields["format"]
     return pb.Registration(**fields)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import takewhile
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from kibubu.fraud_reports.v1 import fraud_reports_pb2 as pb
 from kibubu.holdings.v1 import holdings_pb2
@@ -44,7 +44,6 @@ from node.storage.books.ledger_store import LedgerStore, StoredPayment
 REPORTER_WALK_MAX = 1_000  # transfers
 _PRINCIPALS = (TransferCode.PRINCIPAL, TransferCode.AIRTIME, TransferCode.VOUCHER)
 _HOLDERS = (AccountKind.CUSTOMER, AccountKind.TILL, AccountKind.PAYBILL)
-K = TypeVar("K")
 ACCOUNT, CODE = "fraud-holds", TransferCode.FRAUD_HOLD
 HOLDS_MAX, WATCHED_MAX = 150, 50  # of one report
 
@@ -164,7 +163,7 @@ def sum_minor(holds: Iterable[ReportHold]) -> int:
     return sum(one.amount_minor for one in holds)
 
 
-def totals(amounts: Iterable[tuple[K, int]]) -> Counter[K]:
+def totals[K](amounts: Iterable[tuple[K, int]]) -> Counter[K]:
     sums = Counter[K]()
     for key, minor in amounts:
         sums[key] += minor

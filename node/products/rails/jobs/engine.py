@@ -14,7 +14,6 @@ import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import cache, partial
 from itertools import compress, islice
-from typing import TypeVar
 
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
@@ -48,12 +47,11 @@ CONFLICTS_MAX = 5
 CONNECTOR, NODE = "connector", "kibubu"  # the authors of records
 _NOT_SENT = "not sent: no connector took it in time"
 _PROPOSAL_MARK, _REPORT_MARK = PROPOSAL.wire_name, waiting.REPORTED.encode()
-T = TypeVar("T")
 _Pending = Reserved | int  # a payment as the log shows it, or its ID
 _Steps = Sequence[tuple[Standing, Standing]]  # each payment's state before and after
 
 
-async def shielded(work: Awaitable[T]) -> T:
+async def shielded[T](work: Awaitable[T]) -> T:
     """Finish the work even if the caller gives up. `asyncio.shield` would then log a lost leadership as an error."""
     task = asyncio.ensure_future(work)
     task.add_done_callback(lambda done: done.cancelled() or done.exception())
@@ -207,7 +205,7 @@ class OutgoingEngine:
                     schedule.update(after if is_known else outgoing.standing_of(self._store, before.payment), now_ns)
             return is_accepted
 
-        return await shielded(asyncio.gather(*map(submit, transactions, batches)))
+        return await shielded(asyncio.gather(*map(submit, transactions, batches, strict=True)))
 
     def _transaction_of(self, steps: _Steps) -> Transaction:
         transaction = Transaction(self._store, self._view.time_ns(), CONNECTOR)

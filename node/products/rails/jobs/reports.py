@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from itertools import compress
-from typing import TypeVar
 
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec.structs import replace
@@ -21,10 +20,9 @@ from node.service.rpc.errors import UnknownOutcomeError
 from node.service.supervision import Jobs
 
 _OPEN_OUTCOMES = (pb.OUTCOME_UNKNOWN, pb.OUTCOME_ACCEPTED)
-T = TypeVar("T")
 
 
-def _batches(items: Sequence[T]) -> list[Sequence[T]]:
+def _batches[T](items: Sequence[T]) -> list[Sequence[T]]:
     return [items[first : first + BATCH_MAX] for first in range(0, len(items), BATCH_MAX)]
 
 

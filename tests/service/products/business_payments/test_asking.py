@@ -66,7 +66,7 @@ async def test_requests_answered_in_one_entry_each_get_their_own_payment(
     asked = [await shop.run(pay(one, shop.paybill, minor)) for one, minor in zip(payers, amounts_minor, strict=True)]
     unused = "payments.history.PaymentHistory.payment_of" if is_read_together else "operations.posted._posted_in"
     monkeypatch.setattr(f"node.service.{unused}", unreadable)
-    outcomes = await asyncio.gather(*map(shop.enter_pin, asked, ["0000", PIN, PIN, PIN]))
+    outcomes = await asyncio.gather(*map(shop.enter_pin, asked, ["0000", PIN, PIN, PIN], strict=True))
     done = [await shop.later(one) for one in asked]
     assert len({one.position for one in outcomes}) == 1
     assert [*map(ending, done)] == ["wrong_pin", "completed", "insufficient_funds", "completed"]

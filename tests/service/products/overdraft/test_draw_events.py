@@ -18,7 +18,7 @@ async def draws(folder):
         lending.put_terms(lender=lender)
         borrowers, receipts = [await lending.borrower() for _ in range(5)], []
         for amounts in ([10_001] + [50_000] * 4, [40_000] * 5):
-            payments = [{"payment": one, "pin": PIN} for one in map(lending.confirmed, borrowers, amounts)]
+            payments = [{"payment": one, "pin": PIN} for one in map(lending.confirmed, borrowers, amounts, strict=True)]
             receipts += [
                 one.outcome.receipt for one in (await lending.bank.call("MakePayments", payments=payments)).items
             ]

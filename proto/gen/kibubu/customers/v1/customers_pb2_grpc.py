@@ -5,7 +5,7 @@ import warnings
 
 from kibubu.customers.v1 import customers_pb2 as kibubu_dot_customers_dot_v1_dot_customers__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 

@@ -5,7 +5,7 @@ import warnings
 
 from kibubu.qr.v1 import qr_pb2 as kibubu_dot_qr_dot_v1_dot_qr__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
