@@ -41,7 +41,7 @@ from kibubu_shared.process.payment_tracing import TRACER
 from kibubu_shared.process.reloading import Reloader, survive_sighup
 from kibubu_shared.process.settings import host_and_port
 from kibubu_shared.process.start import serve_metrics
-from kibubu_shared.process.tuning import freeze_startup_objects, poll_in_serving_thread
+from kibubu_shared.process.tuning import freeze_startup_objects
 from node.ledger import features
 from node.ledger.fraud_costs import Costs, CostsError, costs_from, hold_probability
 from node.ledger.statuses import FraudDecision
@@ -367,7 +367,6 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m fraud.serve", description=__doc__)
     parser.add_argument("--config", type=Path, required=True, help="the sidecar's TOML file")
     arguments = parser.parse_args()
-    poll_in_serving_thread()
     try:
         start_observability("fraud", arguments.config)
         config = load_config(arguments.config)

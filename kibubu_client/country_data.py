@@ -24,26 +24,26 @@ XAF:950:0 XCD:951:2 XCG:532:2 XOF:952:0 XPF:953:0 YER:886:2 ZAR:710:2 ZMW:967:2 
 # country:currency:the group mark (_ for a space) and the decimal mark
 COUNTRIES = """
 AD:EUR:., AE:AED:,. AF:AFN:,. AG:XCD:,. AI:XCD:,. AL:ALL:_, AM:AMD:_, AO:AOA:_, AR:ARS:., AS:USD:,. AT:EUR:., AU:AUD:,.
-AW:AWG:., AX:EUR:_, AZ:AZN:., BA:BAM:., BB:BBD:,. BD:BDT:,. BE:EUR:_, BF:XOF:_, BH:BHD:,. BI:BIF:_, BJ:XOF:_, BL:EUR:_,
-BM:BMD:,. BN:BND:., BO:BOB:., BQ:USD:., BR:BRL:., BS:BSD:,. BT:BTN:,. BW:BWP:,. BY:BYN:_, BZ:BZD:,. CA:CAD:,. CC:AUD:,.
-CD:CDF:_, CF:XAF:_, CG:XAF:_, CH:CHF:_, CI:XOF:_, CK:NZD:,. CL:CLP:., CM:XAF:_, CN:CNY:,. CO:COP:., CR:CRC:_, CU:CUP:,.
-CV:CVE:_, CW:XCG:,. CX:AUD:,. CY:EUR:., CZ:CZK:_, DE:EUR:., DJ:DJF:_, DK:DKK:., DM:XCD:,. DO:DOP:,. DZ:DZD:_, EC:USD:.,
-EE:EUR:_, EG:EGP:,. EH:MAD:,. ER:ERN:,. ES:EUR:., ET:ETB:,. FI:EUR:_, FJ:FJD:,. FK:FKP:,. FM:USD:,. FO:DKK:., FR:EUR:_,
-GA:XAF:_, GB:GBP:,. GD:XCD:,. GE:GEL:_, GF:EUR:_, GG:GBP:,. GH:GHS:,. GI:GIP:,. GL:DKK:., GM:GMD:,. GN:GNF:_, GP:EUR:_,
-GQ:XAF:_, GR:EUR:., GT:GTQ:,. GU:USD:,. GW:XOF:_, GY:GYD:,. HK:HKD:,. HN:HNL:,. HR:EUR:., HT:HTG:_, HU:HUF:_, ID:IDR:.,
-IE:EUR:,. IL:ILS:,. IM:GBP:,. IN:INR:,. IO:USD:,. IQ:IQD:,. IR:IRR:,. IS:ISK:., IT:EUR:., JE:GBP:,. JM:JMD:,. JO:JOD:,.
-JP:JPY:,. KE:KES:,. KG:KGS:_, KH:KHR:,. KI:AUD:,. KM:KMF:_, KN:XCD:,. KP:KPW:,. KR:KRW:,. KW:KWD:,. KY:KYD:,. KZ:KZT:_,
-LA:LAK:., LB:LBP:., LC:XCD:,. LI:CHF:_. LK:LKR:,. LR:LRD:,. LS:LSL:,. LT:EUR:_, LU:EUR:., LV:EUR:_, LY:LYD:., MA:MAD:_,
-MC:EUR:_, MD:MDL:., ME:EUR:., MF:EUR:_, MG:MGA:_, MH:USD:,. MK:MKD:., ML:XOF:_, MM:MMK:,. MN:MNT:,. MO:MOP:,. MP:USD:,.
-MQ:EUR:_, MR:MRU:., MS:XCD:,. MT:EUR:,. MU:MUR:_, MV:MVR:,. MW:MWK:,. MX:MXN:,. MY:MYR:,. MZ:MZN:_, NA:NAD:,. NC:XPF:_,
-NE:XOF:_, NF:AUD:,. NG:NGN:,. NI:NIO:,. NL:EUR:., NO:NOK:_, NP:NPR:,. NR:AUD:,. NU:NZD:,. NZ:NZD:,. OM:OMR:,. PA:PAB:,.
-PE:PEN:,. PF:XPF:_, PG:PGK:,. PH:PHP:,. PK:PKR:,. PL:PLN:_, PM:EUR:_, PR:USD:,. PS:ILS:,. PT:EUR:_, PW:USD:,. PY:PYG:,.
-QA:QAR:,. RE:EUR:_, RO:RON:., RS:RSD:., RU:RUB:_, RW:RWF:,. SA:SAR:,. SB:SBD:,. SC:SCR:_, SD:SDG:,. SE:SEK:_, SG:SGD:,.
-SH:SHP:,. SI:EUR:., SJ:NOK:_, SK:EUR:_, SL:SLE:,. SM:EUR:., SN:XOF:_, SO:SOS:,. SR:SRD:., SS:SSP:,. ST:STN:_, SV:USD:,.
-SX:XCG:,. SY:SYP:,. SZ:SZL:,. TC:USD:,. TD:XAF:_, TG:XOF:_, TH:THB:,. TJ:TJS:_, TK:NZD:,. TL:USD:_, TM:TMT:_, TN:TND:_,
-TO:TOP:,. TR:TRY:., TT:TTD:,. TV:AUD:,. TW:TWD:,. TZ:TZS:,. UA:UAH:_, UG:UGX:,. US:USD:,. UY:UYU:., UZ:UZS:_, VA:EUR:.,
-VC:XCD:,. VE:VES:., VG:USD:,. VI:USD:,. VN:VND:., VU:VUV:,. WF:XPF:_, WS:WST:,. YE:YER:,. YT:EUR:_, ZA:ZAR:_, ZM:ZMW:,.
-ZW:ZWG:,.
+AW:AWG:., AX:EUR:_, AZ:AZN:., BA:BAM:., BB:BBD:,. BD:BDT:,. BE:EUR:_, BF:XOF:_, BG:EUR:_, BH:BHD:,. BI:BIF:_, BJ:XOF:_,
+BL:EUR:_, BM:BMD:,. BN:BND:., BO:BOB:., BQ:USD:., BR:BRL:., BS:BSD:,. BT:BTN:,. BW:BWP:,. BY:BYN:_, BZ:BZD:,. CA:CAD:,.
+CC:AUD:,. CD:CDF:_, CF:XAF:_, CG:XAF:_, CH:CHF:_, CI:XOF:_, CK:NZD:,. CL:CLP:., CM:XAF:_, CN:CNY:,. CO:COP:., CR:CRC:_,
+CU:CUP:,. CV:CVE:_, CW:XCG:,. CX:AUD:,. CY:EUR:., CZ:CZK:_, DE:EUR:., DJ:DJF:_, DK:DKK:., DM:XCD:,. DO:DOP:,. DZ:DZD:_,
+EC:USD:., EE:EUR:_, EG:EGP:,. EH:MAD:,. ER:ERN:,. ES:EUR:., ET:ETB:,. FI:EUR:_, FJ:FJD:,. FK:FKP:,. FM:USD:,. FO:DKK:.,
+FR:EUR:_, GA:XAF:_, GB:GBP:,. GD:XCD:,. GE:GEL:_, GF:EUR:_, GG:GBP:,. GH:GHS:,. GI:GIP:,. GL:DKK:., GM:GMD:,. GN:GNF:_,
+GP:EUR:_, GQ:XAF:_, GR:EUR:., GT:GTQ:,. GU:USD:,. GW:XOF:_, GY:GYD:,. HK:HKD:,. HN:HNL:,. HR:EUR:., HT:HTG:_, HU:HUF:_,
+ID:IDR:., IE:EUR:,. IL:ILS:,. IM:GBP:,. IN:INR:,. IO:USD:,. IQ:IQD:,. IR:IRR:,. IS:ISK:., IT:EUR:., JE:GBP:,. JM:JMD:,.
+JO:JOD:,. JP:JPY:,. KE:KES:,. KG:KGS:_, KH:KHR:,. KI:AUD:,. KM:KMF:_, KN:XCD:,. KP:KPW:,. KR:KRW:,. KW:KWD:,. KY:KYD:,.
+KZ:KZT:_, LA:LAK:., LB:LBP:., LC:XCD:,. LI:CHF:_. LK:LKR:,. LR:LRD:,. LS:LSL:,. LT:EUR:_, LU:EUR:., LV:EUR:_, LY:LYD:.,
+MA:MAD:_, MC:EUR:_, MD:MDL:., ME:EUR:., MF:EUR:_, MG:MGA:_, MH:USD:,. MK:MKD:., ML:XOF:_, MM:MMK:,. MN:MNT:,. MO:MOP:,.
+MP:USD:,. MQ:EUR:_, MR:MRU:., MS:XCD:,. MT:EUR:,. MU:MUR:_, MV:MVR:,. MW:MWK:,. MX:MXN:,. MY:MYR:,. MZ:MZN:_, NA:NAD:,.
+NC:XPF:_, NE:XOF:_, NF:AUD:,. NG:NGN:,. NI:NIO:,. NL:EUR:., NO:NOK:_, NP:NPR:,. NR:AUD:,. NU:NZD:,. NZ:NZD:,. OM:OMR:,.
+PA:PAB:,. PE:PEN:,. PF:XPF:_, PG:PGK:,. PH:PHP:,. PK:PKR:,. PL:PLN:_, PM:EUR:_, PR:USD:,. PS:ILS:,. PT:EUR:_, PW:USD:,.
+PY:PYG:,. QA:QAR:,. RE:EUR:_, RO:RON:., RS:RSD:., RU:RUB:_, RW:RWF:,. SA:SAR:,. SB:SBD:,. SC:SCR:_, SD:SDG:,. SE:SEK:_,
+SG:SGD:,. SH:SHP:,. SI:EUR:., SJ:NOK:_, SK:EUR:_, SL:SLE:,. SM:EUR:., SN:XOF:_, SO:SOS:,. SR:SRD:., SS:SSP:,. ST:STN:_,
+SV:USD:,. SX:XCG:,. SY:SYP:,. SZ:SZL:,. TC:USD:,. TD:XAF:_, TG:XOF:_, TH:THB:,. TJ:TJS:_, TK:NZD:,. TL:USD:_, TM:TMT:_,
+TN:TND:_, TO:TOP:,. TR:TRY:., TT:TTD:,. TV:AUD:,. TW:TWD:,. TZ:TZS:,. UA:UAH:_, UG:UGX:,. US:USD:,. UY:UYU:., UZ:UZS:_,
+VA:EUR:., VC:XCD:,. VE:VES:., VG:USD:,. VI:USD:,. VN:VND:., VU:VUV:,. WF:XPF:_, WS:WST:,. YE:YER:,. YT:EUR:_, ZA:ZAR:_,
+ZM:ZMW:,. ZW:ZWG:,.
 """
 
 # country:zone:minutes ahead of UTC, or nothing if the zone has daylight saving time
@@ -58,7 +58,7 @@ AU:Australia/Lord_Howe: AU:Antarctica/Macquarie: AU:Australia/Hobart: AU:Austral
 AU:Australia/Broken_Hill: AU:Australia/Brisbane:600 AU:Australia/Lindeman:600 AU:Australia/Adelaide:
 AU:Australia/Darwin:570 AU:Australia/Perth:480 AU:Australia/Eucla:525 AW:America/Aruba:-240 AX:Europe/Mariehamn:
 AZ:Asia/Baku:240 BA:Europe/Sarajevo: BB:America/Barbados:-240 BD:Asia/Dhaka:360 BE:Europe/Brussels:
-BF:Africa/Ouagadougou:0 BH:Asia/Bahrain:180 BI:Africa/Bujumbura:120 BJ:Africa/Porto-Novo:60
+BF:Africa/Ouagadougou:0 BG:Europe/Sofia: BH:Asia/Bahrain:180 BI:Africa/Bujumbura:120 BJ:Africa/Porto-Novo:60
 BL:America/St_Barthelemy:-240 BM:Atlantic/Bermuda: BN:Asia/Brunei:480 BO:America/La_Paz:-240 BQ:America/Kralendijk:-240
 BR:America/Noronha:-120 BR:America/Belem:-180 BR:America/Fortaleza:-180 BR:America/Recife:-180 BR:America/Araguaina:-180
 BR:America/Maceio:-180 BR:America/Bahia:-180 BR:America/Sao_Paulo:-180 BR:America/Campo_Grande:-240

@@ -19,6 +19,11 @@ def uses_proxy() -> bool:
 
 def open_cluster_url(url: str, data: bytes | None = None, *, timeout_s: float) -> Any:
     """Open a URL inside the cluster like `urllib.request.urlopen`, bypassing web proxies unless they are enabled."""
+    from urllib.error import HTTPError
     from urllib.request import ProxyHandler, build_opener  # slow to import, and gRPC clients do not need it
 
-    return build_opener(ProxyHandler(None if uses_proxy() else {})).open(url, data, timeout_s)
+    try:
+        return build_opener(ProxyHandler(None if uses_proxy() else {})).open(url, data, timeout_s)
+    except HTTPError as error:
+        error.close()  # The error holds the open connection.
+        raise

@@ -11,7 +11,7 @@ from kibubu_shared.process.logs import log_refusal
 from kibubu_shared.process.memory import keep_memory
 from kibubu_shared.process.observability import start_observability
 from kibubu_shared.process.reloading import survive_sighup
-from kibubu_shared.process.tuning import allow_files, poll_in_serving_thread
+from kibubu_shared.process.tuning import allow_files
 
 
 def main() -> int:
@@ -21,7 +21,6 @@ def main() -> int:
     arguments = parser.parse_args()
     keep_memory()
     allow_files()
-    poll_in_serving_thread()
     from node.service.config import load_config
 
     try:

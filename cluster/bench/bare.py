@@ -22,7 +22,7 @@ from kibubu_client.channels import server_credentials
 from kibubu_client.records import REPLY, TRANSFER
 from kibubu_shared.admin.access.certificates import TlsPaths, tls_paths
 from kibubu_shared.admin.layout import NODE_IDS, PROJECT_ROOT, Layout
-from kibubu_shared.process.tuning import poll_in_serving_thread, wake_without_preempting
+from kibubu_shared.process.tuning import wake_without_preempting
 
 _HOST = "127.0.0.1"
 _SERVICE = ledger_pb2.DESCRIPTOR.services_by_name["LedgerService"].full_name
@@ -86,5 +86,4 @@ async def _serve(paths: TlsPaths) -> None:
 
 if __name__ == "__main__":
     wake_without_preempting()
-    poll_in_serving_thread()
     uvloop.run(_serve(TlsPaths(*map(Path, sys.argv[1:4]))))

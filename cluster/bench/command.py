@@ -178,10 +178,7 @@ def _measure(chosen: list[Any], options: dict[str, Any]) -> None:
 
 def _fraud_cost(options: dict[str, Any]) -> None:
     from cluster.bench.fraud_cost import measure_fraud_cost
-    from kibubu_shared.process.tuning import poll_in_serving_thread
 
-    # Use the same gRPC settings as the nodes, whose calls to the sidecar are measured.
-    poll_in_serving_thread()
     with _cluster() as layout:
         calls, turns = measure_fraud_cost(layout, _pace(options), Size(), click.echo)
     _write(options, calls=calls, fraud_cost=turns)

@@ -1,4 +1,4 @@
-"""Tunes a process that handles many small calls: gRPC, the scheduler, the garbage collector and open files."""
+"""Tunes a process that handles many small calls: the scheduler, the garbage collector and open files."""
 
 from __future__ import annotations
 
@@ -9,18 +9,7 @@ import os
 import resource
 import sys
 
-GRPC_EXPERIMENTS, POLL_IN_THE_CALLER = "GRPC_EXPERIMENTS", "-event_engine_listener"
 _COLLECT_AFTER = (50_000, 20, 50)  # see gc.set_threshold
-
-
-def poll_in_serving_thread() -> None:
-    """Make gRPC servers read their sockets in the thread that handles the calls.
-
-    By default, separate threads read and then wake that thread, which costs more than the read for a node's many small
-    messages. With this setting, a round trip between two nodes wakes 8 threads in each instead of 12. Call this before
-    the first gRPC server starts. An existing GRPC_EXPERIMENTS variable takes precedence.
-    """
-    os.environ.setdefault(GRPC_EXPERIMENTS, POLL_IN_THE_CALLER)
 
 
 def wake_without_preempting() -> None:

@@ -110,7 +110,8 @@ async def test_odd_bytes_on_the_wire_are_the_callers_mistake(api: Api) -> None:
         (b"OPTIONS *", b"", 404),
     ):
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
-        writer.write(b"%b HTTP/1.1\r\nX-API-Key: %b\r\n%b\r\n" % (line, api.credential.secret.encode(), headers))
+        secret = api.credential.secret.encode()
+        writer.write(b"%b HTTP/1.1\r\nHost: api\r\nX-API-Key: %b\r\n%b\r\n" % (line, secret, headers))
         answer = await reader.readline()
         writer.close()
         assert int(answer.split()[1]) == status, line

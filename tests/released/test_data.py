@@ -70,7 +70,7 @@ def test_its_customers_get_a_statement(release: Path, kibubu: Callable[..., str]
 def test_products_keep_their_records(release: Path, kibubu: Callable[..., str]) -> None:
     if release.name in ("0.1.0", "0.2.0"):
         pytest.skip("this release had none of these products")
-    assert "ULRFIBQVWO" in kibubu("statement", "#41", "-o", "json"), "the savings deposit"
+    assert "ULRFIBQVWO" in kibubu("statement", "#41", "--from", "2026-01-01", "-o", "json"), "the savings deposit"
     assert "254712000002" in kibubu("overdraft", "report")
     assert "1234567890" in kibubu("rails", "show", "ULRMUPCGKZ"), "the bank transfer"
     assert "Zawadi" in kibubu("balance", "254712000077"), "the encrypted name"

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterable, Sequence
+from contextlib import ExitStack
 from pathlib import Path
 
 from ussd_edge.sms.interface import Sms
@@ -60,11 +61,14 @@ class OutboxStore:
             path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
             _make_private(path)
             self._db = sqlite3.connect(path, isolation_level=None, timeout=0)
-            self._db.execute("PRAGMA locking_mode = EXCLUSIVE")
-            self._db.execute("PRAGMA journal_mode = WAL")
-            self._db.execute("PRAGMA synchronous = FULL")
-            self._db.executescript(f"BEGIN IMMEDIATE; {_SCHEMA} COMMIT;")
-            self._migrate()
+            with ExitStack() as on_failure:
+                on_failure.callback(self._db.close)
+                self._db.execute("PRAGMA locking_mode = EXCLUSIVE")
+                self._db.execute("PRAGMA journal_mode = WAL")
+                self._db.execute("PRAGMA synchronous = FULL")
+                self._db.executescript(f"BEGIN IMMEDIATE; {_SCHEMA} COMMIT;")
+                self._migrate()
+                on_failure.pop_all()
         except (sqlite3.Error, OSError) as error:
             raise OutboxStoreError(f"{path}: {error}") from error
 

@@ -14,6 +14,7 @@
 #include <fcntl.h>
 #include <link.h>
 #include <pthread.h>
+#include <semaphore.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -277,4 +278,17 @@ int clock_gettime(clockid_t clock, struct timespec *at) {
     at->tv_sec = ns / 1000000000;
     at->tv_nsec = ns % 1000000000;
     return 0;
+}
+
+/* A Python that was built for an old C library computes a lock's deadline from its wall clock, so the offset is taken
+ * out again. */
+static int (*real_sem_timedwait)(sem_t *, const struct timespec *);
+int sem_timedwait(sem_t *semaphore, const struct timespec *until) {
+    if (!real_sem_timedwait) *(void **)&real_sem_timedwait = dlsym(RTLD_NEXT, "sem_timedwait");
+    int64_t offset = control->clock_offset_ns;
+    uintptr_t caller = (uintptr_t)__builtin_return_address(0);
+    if (!offset || caller < python_low || caller >= python_high) return real_sem_timedwait(semaphore, until);
+    __int128 ns = (__int128)until->tv_sec * 1000000000 + until->tv_nsec - offset;
+    struct timespec real = {.tv_sec = ns / 1000000000, .tv_nsec = ns % 1000000000};
+    return real_sem_timedwait(semaphore, &real);
 }

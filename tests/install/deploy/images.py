@@ -37,7 +37,9 @@ root=$(buildah mount $container)
 cp -a "$1/." "$root"
 cp -r etc "$root"
 [ "$2" = /usr ] || { mkdir -p "$root/opt/python" && cp -a "$2/." "$root/opt/python"; }
-ln -s "$(chroot "$root" find /opt /usr -path "*/bin/python$3" -print -quit)" "$root/usr/bin/python"
+python=$(chroot "$root" find /opt /usr -path "*/bin/python$3" -print -quit)
+{ echo '#!/bin/sh'; echo "exec $python" '"$@"'; } > "$root/usr/bin/python"  # Through a link, venv loses the library.
+chmod 755 "$root/usr/bin/python"
 chroot "$root" dpkg --purge curl restic
 buildah commit --quiet --rm $container stand-in
 """

@@ -131,7 +131,7 @@ def test_the_longest_silent_makes_room(server: int) -> None:
 def test_each_request_of_a_burst_beyond_the_limit_gets_a_response(server: int, requests, statuses) -> None:
     """A reset would leave the caller without the request's outcome. The burst's idle connections make room."""
     with contextlib.ExitStack() as stack:
-        (first := stack.enter_context(connected(server))).sendall(b"GET /?pid HTTP/1.1\r\n\r\n")
+        (first := stack.enter_context(connected(server))).sendall(b"GET /?pid HTTP/1.1\r\nHost: a\r\n\r\n")
         os.kill(pid := int(first.recv(65_536).split()[-1]), signal.SIGSTOP)
         try:
             os.waitpid(pid, os.WUNTRACED)

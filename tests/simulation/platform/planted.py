@@ -125,7 +125,8 @@ def plant(name: str, stack: ExitStack) -> None:
     assert source.count(right) == 1, f"{path} no longer contains {right!r} exactly once"
     module = compile(source.replace(right, wrong), path, "exec")
     stack.callback(setattr, function, "__code__", function.__code__)
-    function.__code__ = next(one for one in module.co_consts if isinstance(one, CodeType))
+    functions = (one for one in module.co_consts if isinstance(one, CodeType))  # Annotations have their own code.
+    function.__code__ = next(one for one in functions if one.co_name == function.__name__)
 
 
 if __name__ == "__main__":  # The arguments are a fault's name and a real node's command: NAME python -m node ...
