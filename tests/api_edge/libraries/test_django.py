@@ -37,6 +37,7 @@ async def library(shop: Shop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
     import django
     from django.conf import settings
     from django.core.management import call_command
+    from django.db import connection
 
     if not settings.configured:
         database = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
@@ -71,6 +72,7 @@ async def library(shop: Shop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
             return await loop.run_in_executor(thread, getattr(core.MpesaClient(), method), shop.phone, 50, *texts)
 
         yield call
+        await loop.run_in_executor(thread, lambda: connection.connection.close())  # Django leaves it open.
 
 
 async def test_two_equal_sales_are_both_paid(shop: Shop, library: Library) -> None:
