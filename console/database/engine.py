@@ -27,7 +27,7 @@ WAIT_S = 30  # for a connection or a lock
 STALLED_S = 60  # PostgreSQL ends a transaction that is idle for this long, which releases a stalled console's locks
 _CONNECT_S = 5
 _CHECKPOINT_WAIT_MS = 1_000  # writers wait while a checkpoint waits for readers
-type AnyRow = "sa.Row[*tuple[Any, ...]]"
+type AnyRow = sa.Row[*tuple[Any, ...]]
 
 
 class UnusableDatabaseError(SQLAlchemyError):

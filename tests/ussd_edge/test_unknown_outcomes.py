@@ -134,7 +134,7 @@ async def test_a_ledger_that_does_not_answer_says_nothing_of_what_was_paid(stree
 
 
 async def test_sessions_without_a_ledger_leave_nothing_in_memory(streets: Streets, line: CutLine, monkeypatch) -> None:
-    """From Python 3.12 on, the frames of an error's traceback refer to those of their callers."""
+    """The frames of an error's traceback refer to those of their callers."""
 
     async def silent(*_: object, **__: object) -> None:
         raise UnknownOutcomeError("silent")

@@ -207,7 +207,7 @@ class Connection:
         await asyncio.wait([self._reading])
 
     def _hang_up(self) -> None:
-        if self.is_open:
+        if self.is_open:  # A TLS transport that was closed twice ignores `abort`.
             self._writer.close()
 
     def _write(self, octets: bytes) -> None:

@@ -50,7 +50,7 @@ def plain_proto[M: Message](message_type: type[M]) -> Codec[M]:
     return Codec(message_type.SerializeToString, message_type.FromString, message_type)
 
 
-def versioned_json[J: "JsonRecord"](
+def versioned_json[J: JsonRecord](
     record_type: type[J], format_version: int = 1, *, indented: bool = False, sorts_maps: bool = False
 ) -> Codec[J]:
     """Return a codec for JSON with a `format` field. Indent records that an approver compares line by line."""

@@ -206,7 +206,7 @@ class QueuedCall:
     has_written: bool = False  # in the current transaction
 
 
-class Writer[T: "Transaction"]:
+class Writer[T: Transaction]:
     """The base of a single writer, which queues callers' changes and logs them in batches.
 
     The next transaction begins only when the previous log entry is applied, and an entry is proposed only in the term
