@@ -38,7 +38,8 @@ cp -a "$1/." "$root"
 cp -r etc "$root"
 [ "$2" = /usr ] || { mkdir -p "$root/opt/python" && cp -a "$2/." "$root/opt/python"; }
 python=$(chroot "$root" find /opt /usr -path "*/bin/python$3" -print -quit)
-{ echo '#!/bin/sh'; echo "exec $python" '"$@"'; } > "$root/usr/bin/python"  # Through a link, venv loses the library.
+# This is a script, because an environment that is made through a symbolic link cannot find the standard library.
+{ echo '#!/bin/sh'; echo "exec $python" '"$@"'; } > "$root/usr/bin/python"
 chmod 755 "$root/usr/bin/python"
 chroot "$root" dpkg --purge curl restic
 buildah commit --quiet --rm $container stand-in
