@@ -147,6 +147,14 @@ def encrypt(key_id: bytes, key: bytes, text: str) -> str:
     return encrypted_text.pack(key_id, AESGCMSIV(key).encrypt(_NONCE, text.encode(), key_id))
 
 
+class _Name(msgspec.Struct, frozen=True, gc=False):
+    """An account's decrypted name. Its key is kept too, because a record about the same person often follows."""
+
+    stored: str
+    plain: str
+    key_and_id: bytes = b""  # empty if the name is not encrypted or cannot be decrypted
+
+
 class PersonalData:
     """Decrypts profiles and documents, and finds the key of an account or a registration. It is thread-safe."""
 
@@ -157,7 +165,7 @@ class PersonalData:
         self.ledger_fingerprint = ""  # empty until the ledger encrypts personal data
         self.keys: LedgerKeys | None = None  # set if the ledger encrypts with one of this node's master keys
         self._plain_until: int | None = None  # the last position that may hold plain text, once it is known
-        self._names: dict[str, str] = {}  # by their encrypted form
+        self._names: dict[int, _Name] = {}  # by account; replaced after each erasure and change of the master key
         # Erasures that a restore has undone. They apply to every read until they are in the log again.
         self._undone_accounts: dict[int, Erasure] = {}
         self._undone_keys: dict[bytes, Erasure] = {}
@@ -167,6 +175,7 @@ class PersonalData:
         if (document := self._stored.stored_document(KIND, MASTER_KEY)) is not None:
             used = msgspec.json.decode(document.body, type=MasterKeyInUse)
             self.keys = self._keys_of(used)
+            self._names = {}
             rotation = self._stored.stored_document(KIND, ROTATION)
             is_finished = rotation is not None and rotation.body == rotated_to(used.fingerprint)
             self.needs_rewrapping = bool(used.inherited) and not is_finished
@@ -196,6 +205,8 @@ class PersonalData:
 
     def key_of_account(self, keys: LedgerKeys, account_number: int) -> tuple[bytes, bytes | None]:
         """Return `key_id_of_account`, and the key itself if it encrypts the account's name and may be used."""
+        if (name := self._names.get(account_number)) is not None and name.key_and_id:
+            return name.key_and_id[KEY_BYTES:], name.key_and_id[:KEY_BYTES]
         profile = self._stored.stored_profile(account_number)
         if profile is not None and (parts := encrypted_text.unpack(profile.name)) is not None:
             wrapped = self._stored.customer_key(parts[0])
@@ -251,15 +262,20 @@ class PersonalData:
 
     def decrypt(self, text: str) -> str:
         """Return a text in plain form. It is empty if its key is destroyed or unavailable."""
+        return self._decrypted(text)[0]
+
+    def _decrypted(self, text: str) -> tuple[str, bytes]:
+        """Return the result of `decrypt`, and the key that was used followed by its ID."""
         if (parts := encrypted_text.unpack(text)) is None:
-            return text
+            return text, b""
         key_id, ciphertext = parts
         wrapped = self.wrapped_key(key_id) or b""  # Read it first, so that it is never newer than `keys`.
-        key = self.keys.unwrap(wrapped) if self.keys is not None and ciphertext else None
+        if self.keys is None or not ciphertext or (key := self.keys.unwrap(wrapped)) is None:
+            return "", b""
         try:
-            return AESGCMSIV(key).decrypt(_NONCE, ciphertext, key_id).decode() if key is not None else ""
+            return AESGCMSIV(key).decrypt(_NONCE, ciphertext, key_id).decode(), key + key_id
         except InvalidTag:
-            return ""
+            return "", b""
 
     def of_account(self, account_number: int, text: str) -> str:
         return "" if not text or self.is_erased(account_number) else self.decrypt(text)
@@ -276,11 +292,11 @@ class PersonalData:
         if account_number in self._undone_accounts:
             return ""
         names = self._names  # A name that is read during an erasure goes into the discarded cache.
-        if (name := names.get(stored_name)) is None:
+        if (name := names.get(account_number)) is None or name.stored != stored_name:
             if len(names) >= NAMES_CACHED_MAX:
                 names.clear()
-            name = names[stored_name] = self.decrypt(stored_name)
-        return name
+            name = names[account_number] = _Name(stored_name, *self._decrypted(stored_name))
+        return name.plain
 
     def profile(self, account_number: int, stored: Profile) -> Profile:
         name = self.name(account_number, stored.name)

@@ -71,6 +71,18 @@ async def test_erasure_removes_one_person_and_the_ledger_still_verifies(counter)
         reopen(counter)
 
 
+async def test_a_key_that_was_cached_with_a_name_is_not_used_after_the_erasure(counter) -> None:
+    counter.node.encrypt()
+    account, personal = await counter.join(), counter.store.personal
+    counter.store.personal.load()  # empties the cache
+    key_id, key = personal.key_of_account(personal.keys, account)
+    assert counter.store.profile(account).name == NAME
+    assert key
+    assert personal.key_of_account(personal.keys, account) == (key_id, key)
+    await erase(counter, account)
+    assert personal.key_of_account(personal.keys, account) == (key_id, None)
+
+
 async def test_an_erased_account_gets_no_new_name(counter) -> None:
     counter.node.encrypt()
     account = await counter.join()
