@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
 from operator import itemgetter
 from typing import Any
 
@@ -101,15 +102,21 @@ def _of_key(kind: str, key: str) -> bytes:
 
 def items(of_keys: Iterable[list[Document]]) -> list[tuple[bytes, bytes]]:
     """Encode the versions of these documents as (key, value) pairs in key order."""
-    found = []
-    for of_key in of_keys:
-        prefix = _of_key(of_key[0].kind, of_key[0].key)
-        for document in reversed(of_key):
-            author, version = document.author.encode(), (_VERSION_MAX - document.version).to_bytes(_VERSION_BYTES)
-            head = _VALUE.pack(document.position, document.timestamp_ns, len(author)) + author
-            found.append((prefix + version, head + document.body))
+    found = [
+        (
+            f"{one.kind}\0{one.key}\0".encode() + (_VERSION_MAX - one.version).to_bytes(_VERSION_BYTES),
+            _head(one.position, one.timestamp_ns, one.author) + one.body,
+        )
+        for of_key in of_keys
+        for one in of_key
+    ]
     found.sort(key=itemgetter(0))
     return found
+
+
+@lru_cache(maxsize=256)  # An entry writes many documents.
+def _head(position: int, timestamp_ns: int, author: str) -> bytes:
+    return _VALUE.pack(position, timestamp_ns, len(encoded := author.encode())) + encoded
 
 
 def _document(kind: str, name: str, key: bytes, stored: bytes) -> Document:

@@ -260,13 +260,12 @@ class LedgerReader:
         """Return the current body of each of these documents, or None."""
         if kind in CONVERTERS:
             return [None if (one := self.document(kind, key)) is None else one.body for key in keys]
-        memtables = self._memtables()
-        bodies = self._db.document_bodies(kind, keys)
-        for memtable in reversed(memtables):
-            for at, key in enumerate(keys):
-                if versions := memtable.documents.get((kind, key)):
-                    bodies[at] = versions[-1].body
-        return bodies
+        recent = [memtable.documents for memtable in reversed(self._memtables())]
+        found: dict[str, bytes | None]
+        found = {key: versions[-1].body for one in recent for key in keys if (versions := one.get((kind, key)))}
+        if older := [key for key in keys if key not in found]:
+            found.update(zip(older, self._db.document_bodies(kind, older), strict=True))
+        return [found[key] for key in keys]
 
     def documents(
         self, kind: str, after_key: str = "", limit: int = DOCUMENTS_PAGE_MAX, last_key: str = NO_LAST_KEY

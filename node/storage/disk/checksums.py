@@ -12,6 +12,7 @@ from zlib_ng.zlib_ng import crc32
 from node.ledger.history import BrokenHistoryError
 
 CHECKSUM_BYTES = 4
+_RESIDUE = 0x2144DF1C  # the CRC-32 of any bytes that end with their own CRC-32
 
 
 class DamagedDataError(BrokenHistoryError):
@@ -24,7 +25,6 @@ def add_checksum(key: bytes, value: bytes) -> bytes:
 
 def verified_value(db: str, key: Any, stored: Any) -> Any:
     """Verify a stored value's checksum and return the value without it. Raise DamagedDataError if it is wrong."""
-    value = stored[:-CHECKSUM_BYTES]
-    if len(stored) < CHECKSUM_BYTES or crc32(value, crc32(key)).to_bytes(CHECKSUM_BYTES, "little") != stored[-4:]:
+    if len(stored) < CHECKSUM_BYTES or crc32(stored, crc32(key)) != _RESIDUE:
         raise DamagedDataError(f"{db} {bytes(key).hex()} does not match its checksum")
-    return value
+    return stored[:-CHECKSUM_BYTES]
