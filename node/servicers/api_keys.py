@@ -21,6 +21,7 @@ from node.service.api_keys.keys import (
     KEY_ID_FORM,
     KEYS_PAGE,
     TOKEN_LIFETIME_S,
+    ApiKey,
     Keys,
     StoredKey,
 )
@@ -45,11 +46,11 @@ class CredentialsServicer(Servicer, keys_pb2_grpc.CredentialsServiceServicer):
         await self._barrier()
         key = self._keys.check(request.credential)
         if key is None or not request.issue_token:
-            return pb.CheckCredentialResponse(key=key)
+            return pb.CheckCredentialResponse(key=key.message if key else None)
         if request.credential.token:
             return pb.CheckCredentialResponse()
         token = self._keys.new_token(key.key_id, request.credential.secret)
-        return pb.CheckCredentialResponse(key=key, token=token, token_lifetime_s=TOKEN_LIFETIME_S)
+        return pb.CheckCredentialResponse(key=key.message, token=token, token_lifetime_s=TOKEN_LIFETIME_S)
 
 
 class KeysServicer(Servicer, keys_pb2_grpc.KeysServiceServicer):
@@ -88,7 +89,7 @@ class KeysServicer(Servicer, keys_pb2_grpc.KeysServiceServicer):
         return pb.PutKeyResponse(key=self._described(key_id), proposal_id=proposal_id)
 
     def _key_after(
-        self, request: pb.PutKeyRequest, before: StoredKey | None, author: str, own: pb.Key | None
+        self, request: pb.PutKeyRequest, before: StoredKey | None, author: str, own: ApiKey | None
     ) -> StoredKey:
         if own is not None and before is not None:
             changes.check_power(own, before)  # This comes first, because other errors would reveal whose key it is.
@@ -157,7 +158,7 @@ class KeysServicer(Servicer, keys_pb2_grpc.KeysServiceServicer):
             await self._write([BUSINESS_ACCOUNT.put(number, after, author=author, replaces_version=record.version)])
         return pb.SetValidationResponse(business=before.business)
 
-    def _own_key(self, request: pb.PutKeyRequest | pb.ListKeysRequest, context: Any) -> pb.Key | None:
+    def _own_key(self, request: pb.PutKeyRequest | pb.ListKeysRequest, context: Any) -> ApiKey | None:
         """Return the caller's own API key if the caller is a business user, or None if it is the operator's staff."""
         if role_of(context.auth_context()) != BUSINESS:
             return None

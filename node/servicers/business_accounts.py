@@ -12,7 +12,6 @@ from google.protobuf.message import Message
 from kibubu.business.v1 import accounts_pb2 as pb
 from kibubu.business.v1 import accounts_pb2_grpc
 from kibubu.business.v1.common_pb2 import REASON_INVALID
-from kibubu.business.v1.keys_pb2 import Key
 
 from node.products.bills.records import Bills
 from node.products.bulk.api import get_batch
@@ -20,7 +19,7 @@ from node.products.business_payments.orders import OutsidePayees, is_outside
 from node.products.customers.api import Holders
 from node.products.customers.records import CustomerStates
 from node.products.mandates.api import BusinessConsents, get_consent, list_consents
-from node.service.api_keys.keys import Keys
+from node.service.api_keys.keys import ApiKey, Keys
 from node.service.limits import WINDOW_BYTES_MAX
 from node.service.operations import parties
 from node.service.operations.refusals import RefusedError
@@ -83,7 +82,11 @@ class AccountsServicer(Servicer, accounts_pb2_grpc.AccountsServiceServicer):
         return await self._read(partial(get_batch, self._view), request, pb.GetPayoutBatchResponse)
 
     async def _for_key_or_operator[R: Message](
-        self, handle: Callable[[Key | None, Any], Awaitable[R]], request: Any, context: Any, response: Callable[..., R]
+        self,
+        handle: Callable[[ApiKey | None, Any], Awaitable[R]],
+        request: Any,
+        context: Any,
+        response: Callable[..., R],
     ) -> R:
         await self._barrier()
         try:
@@ -93,7 +96,7 @@ class AccountsServicer(Servicer, accounts_pb2_grpc.AccountsServiceServicer):
             return response(refusal=error.refusal)
 
     async def _read[R: Message](
-        self, read: Callable[[Key, Any], Awaitable[R]], request: Any, response: Callable[..., R]
+        self, read: Callable[[ApiKey, Any], Awaitable[R]], request: Any, response: Callable[..., R]
     ) -> R:
         """Authenticate and run a read. A business's list calls run one at a time, so that it can only delay itself."""
         await self._barrier()

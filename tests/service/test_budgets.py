@@ -43,7 +43,7 @@ BUDGETS = {
     "save": (1, 0, 52, 31),
     "overdraft": (1, 0, 62, 52),
     "airtime": (4, 3, 138, 42),
-    "request": (4, 9, 416, 50),
+    "request": (4, 9, 395, 50),
 }
 RECORDS_MAX = 165  # A command can write many records. Requests to pay write the most.
 
@@ -112,7 +112,7 @@ class Platform:
         await self.bank.business.operations.writer.settle()
         self.callbacks.poll()
         delivered = 0
-        while parcels := self.callbacks.parcels(COUNT, COUNT):
+        while parcels := self.callbacks.claim(COUNT, COUNT).parcels[:]:
             delivered += len(parcels)
             for parcel in parcels:
                 attempt = {"method": "POST", "url": URL, "status": 200, "body": b"{}"}

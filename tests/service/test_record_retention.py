@@ -63,8 +63,8 @@ async def test_archived_operations_are_listed_and_recognised_and_their_callbacks
     assert [one.attempts for one in listed.deliveries] == [1] * COUNT
     await callbacks.servicer.ResendDeliveries(callbacks_pb2.ResendDeliveriesRequest(**own), Context())
     with patch.object(dispatch.operations, "read", side_effect=ArchiveError("a file is missing")):
-        assert platform.callbacks.parcels(1, 1) == []
-    assert platform.callbacks.parcels(1, 1)[0].event.operation.state == operations_pb2.STATE_COMPLETED
+        assert platform.callbacks.claim(1, 1).parcels[:] == []
+    assert platform.callbacks.claim(1, 1).parcels[0].event.operation.state == operations_pb2.STATE_COMPLETED
     assert_proven(store)
     writing.cancel()
     platform.bank.close()

@@ -136,7 +136,7 @@ class Causes:
         for command in raft_pb2.Commands.FromString(entry.commands).commands[:]:
             kind, found = command.put_document.kind or command.put_documents.kind, list[Operation | None]()
             if kind == OPERATION.name:
-                found += map(OPERATION.decode, command.put_documents.bodies[:] or [command.put_document.body])
+                found += operations.decode_all(command.put_documents.bodies[:] or [command.put_document.body])
             elif kind == FOLLOW_UP.name:
                 found.append(self._reversed_by(command))
             if found and took_effect(self._store, command, opened):

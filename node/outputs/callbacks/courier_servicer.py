@@ -19,7 +19,7 @@ from kibubu.business.v1 import callbacks_pb2_grpc
 
 from node.ledger.statuses import PaymentKind, TransferCode
 from node.outputs.callbacks import limits, records
-from node.outputs.callbacks.deliveries import shortened
+from node.outputs.callbacks.deliveries import keep_beginning
 from node.outputs.callbacks.dispatch import CallbackContext, Dispatcher
 from node.outputs.callbacks.records import MERCHANTS, RETURNS, Registrations, incoming_between, signing_keys
 from node.service import sources
@@ -148,7 +148,7 @@ class Validations:
         else:
             delivery.state, outcome = pb.DELIVERY_STATE_FAILED, "no_verdict" if report.HasField("ticket") else "no_edge"
         delivery.attempts = 1
-        delivery.last_attempt.CopyFrom(shortened(report.attempt))
+        keep_beginning(delivery, report.attempt)
         with suppress(NotAppliedError):  # A new leader accepts payments before it starts dispatching callbacks.
             self._dispatch().keep(business, delivery)
         self._shared.metrics.validations.labels(outcome).inc()
@@ -182,25 +182,28 @@ class CourierServicer(Servicer, callbacks_pb2_grpc.CourierServiceServicer):
         self._shared.metrics.claims.inc()
         with suppress(TimeoutError):
             async with asyncio.timeout(limits.CLAIM_WAIT_S):
-                while not (parcels := self._parcels(request)):
+                while not (response := self._claim(request)).parcels:
                     self._shared.has_work.clear()
                     await self._shared.has_work.wait()
-        return pb.ClaimParcelsResponse(parcels=parcels)
+        return response
 
-    def _parcels(self, request: pb.ClaimParcelsRequest) -> list[pb.Parcel]:
+    def _claim(self, request: pb.ClaimParcelsRequest) -> pb.ClaimParcelsResponse:
         self._guard.check_leader()
-        deliveries = []
+        response = pb.ClaimParcelsResponse()
         with suppress(NotAppliedError):  # Payments are validated even while the dispatcher restarts.
-            deliveries = self._dispatch().parcels(request.room, request.room_for_slow)
-        return self._validations.parcels() + deliveries
+            response = self._dispatch().claim(request.room, request.room_for_slow)
+        if validations := self._validations.parcels():
+            return pb.ClaimParcelsResponse(parcels=[*validations, *response.parcels])
+        return response
 
     @leader_only
     async def ReportAttempts(self, request: pb.ReportAttemptsRequest, context: Any) -> pb.ReportAttemptsResponse:
-        if not all(BUSINESS_FORM.fullmatch(report.ticket.business) for report in request.reports):
+        reports = [(one, one.ticket) for one in request.reports[:]]
+        if not all(map(BUSINESS_FORM.fullmatch, {ticket.business for _, ticket in reports})):
             raise InvalidRequestError("ticket: must be the ticket of a parcel that ClaimParcels returned")
-        for report in (one for one in request.reports if one.ticket.validation_id):
+        for report in [one for one, ticket in reports if ticket.validation_id]:
             self._validations.report(report)
-        if deliveries := [one for one in request.reports if not one.ticket.validation_id]:
+        if deliveries := [one for one, ticket in reports if not ticket.validation_id]:
             dispatch = self._dispatch()
             for report in deliveries:
                 dispatch.report(report)

@@ -46,13 +46,13 @@ def waits_for(delivery: pb.Delivery, turn: int) -> bool:
     return delivery.state == pb.DELIVERY_STATE_PENDING and delivery.turn == turn
 
 
-def shortened(attempt: pb.Attempt) -> pb.Attempt:
-    return pb.Attempt(
-        send_time_ns=attempt.send_time_ns, duration_ms=attempt.duration_ms, status=attempt.status,
-        method=attempt.method[: limits.TEXT_KEPT_CHARACTERS_MAX], url=attempt.url[: limits.URL_BYTES_MAX],
-        body=attempt.body[: limits.BODY_KEPT_BYTES_MAX], answer=attempt.answer[: limits.ANSWER_KEPT_BYTES_MAX],
-        error=attempt.error[: limits.TEXT_KEPT_CHARACTERS_MAX],
-    )  # fmt: skip
+def keep_beginning(delivery: pb.Delivery, attempt: pb.Attempt) -> None:
+    """Make this the delivery's last attempt, with its texts cut to the lengths that are stored."""
+    kept, text_max = delivery.last_attempt, limits.TEXT_KEPT_CHARACTERS_MAX
+    kept.send_time_ns, kept.duration_ms, kept.status = attempt.send_time_ns, attempt.duration_ms, attempt.status
+    kept.method, kept.error = attempt.method[:text_max], attempt.error[:text_max]
+    kept.url, kept.body = attempt.url[: limits.URL_BYTES_MAX], attempt.body[: limits.BODY_KEPT_BYTES_MAX]
+    kept.answer = attempt.answer[: limits.ANSWER_KEPT_BYTES_MAX]
 
 
 class DeliveryDraft(Transaction):
@@ -105,7 +105,7 @@ class DeliveryDraft(Transaction):
             self._end(outbox, delivery, pb.DELIVERY_STATE_SKIPPED)
         else:
             delivery.attempts += 1
-            delivery.last_attempt.CopyFrom(shortened(attempt))
+            keep_beginning(delivery, attempt)
             self._end_or_retry(outbox, delivery, attempt)
 
     def _end_or_retry(self, outbox: Outbox, delivery: pb.Delivery, attempt: pb.Attempt) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextvars import copy_context
 from dataclasses import dataclass
 from functools import cache, partial
@@ -144,8 +144,10 @@ class Dispatcher:
         if not self._shared.has_work.is_set() and self.schedule.may_have_due and not self._job.is_paused():
             self._shared.has_work.set()
 
-    def parcels(self, room: int, room_for_slow: int) -> list[pb.Parcel]:
-        now_ns, size, parcels = self._view.time_ns(), 0, []
+    def claim(self, room: int, room_for_slow: int) -> pb.ClaimParcelsResponse:
+        """Lease the due deliveries. Their parcels are built within the response, because copying them is slow."""
+        now_ns, size, response = self._view.time_ns(), 0, pb.ClaimParcelsResponse()
+        parcels = response.parcels
         self._settings.refresh()
         keys_of, is_off = cache(partial(self._settings.signing_keys, now_ns=now_ns)), self._settings.is_switched_off
         for item in self._due(now_ns, min(room, limits.CLAIM_PARCELS_MAX), room_for_slow):
@@ -160,28 +162,27 @@ class Dispatcher:
                 if not waits_for(delivery, item.turn) or is_off(business, delivery.event.url):
                     self.writer.add(partial(DeliveryDraft.withhold, item=item))
                     continue
+            self.schedule.lease(item, now_ns)
+            parcel = parcels.add(signing_keys=keys_of(business), timeout_ms=limits.ATTEMPT_S * 1_000)
+            ticket = parcel.ticket
+            ticket.business, ticket.number, ticket.turn = business, item.number, item.turn
             try:
-                parcel = self._parcel(self.schedule.lease(item, now_ns), delivery.event, operation, keys_of(business))
+                self._fill(parcel.event, delivery.event, operation)
             except ArchiveError as error:  # It is tried again when its lease ends.
                 self._job.set_aside(f"delivery {item.number} of {business}", error)
+                del parcels[-1]
                 continue
-            parcels.append(parcel)
             if (size := size + parcel.ByteSize()) >= limits.CLAIM_BYTES_MAX:
                 break
-        return parcels
+        return response
 
-    def _parcel(
-        self, ticket: pb.Ticket, event: pb.Event, operation: Operation | None, keys: Iterable[bytes]
-    ) -> pb.Parcel:
-        parcel = pb.Parcel(signing_keys=list(keys), timeout_ms=limits.ATTEMPT_S * 1_000)
-        parcel.ticket.CopyFrom(ticket)  # Passing these to the constructor would serialise and parse them.
-        parcel.event.CopyFrom(event)
+    def _fill(self, event: pb.Event, stored: pb.Event, operation: Operation | None) -> None:
+        event.MergeFrom(stored)
         if not event.HasField("operation"):
-            add_payer_name(self._view, parcel.event)
+            add_payer_name(self._view, event)
         elif operation := operation or operations.read(self._store, event.operation.operation_id):
-            (shown := parcel.event.operation).CopyFrom(operation)
+            (shown := event.operation).MergeFrom(operation)  # The stored event has only the operation's ID.
             self._shared.show(shown)
-        return parcel
 
     def _due(self, now_ns: int, room: int, room_for_slow: int) -> Iterator[Item | Held]:
         """Yield the due deliveries, up to `room`.

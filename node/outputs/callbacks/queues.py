@@ -237,7 +237,7 @@ class Schedule:
                 return queue.due.popleft()
         return receiver.held.popleft() if receiver.held else None
 
-    def lease(self, item: Item | Held, now_ns: int) -> pb.Ticket:
+    def lease(self, item: Item | Held, now_ns: int) -> None:
         if isinstance(item, Held):
             item.is_leased = True
         receiver = item.receiver
@@ -245,7 +245,6 @@ class Schedule:
         receiver.in_flight_peak = max(receiver.in_flight_peak, receiver.in_flight)
         receiver.outbox.in_flight += 1
         self._leases[receiver.outbox.business, item.number, item.turn] = now_ns + LEASE_S * NS, item
-        return pb.Ticket(business=receiver.outbox.business, number=item.number, turn=item.turn)
 
     def release(self, ticket: pb.Ticket, *, is_slow: bool) -> Item | Held | None:
         """End a lease and return its item. Return None if the lease has expired or was granted by another leader."""

@@ -16,13 +16,13 @@ from typing import Any, NamedTuple
 from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.business.v1 import callbacks_pb2_grpc
 from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_INVALID, REASON_NOT_FOUND, REASON_WRONG_STATE
-from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ, Key, Right
+from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ, Right
 from kibubu.raft.v1 import raft_pb2
 
 from node.outputs.callbacks import limits, records
 from node.outputs.callbacks.dispatch import CallbackContext, Dispatcher
 from node.outputs.callbacks.limits import LIST_WALK_MAX, VERSIONS_SHOWN_MAX
-from node.service.api_keys.keys import BUSINESS_FORM, Keys
+from node.service.api_keys.keys import BUSINESS_FORM, ApiKey, Keys
 from node.service.operations import parties
 from node.service.operations.personal_data import add_payer_name
 from node.service.operations.refusals import RefusedError
@@ -38,7 +38,7 @@ _MOVES_MONEY = (RIGHT_COLLECT, RIGHT_PAY_OUT)  # The secret can forge callbacks,
 
 
 class DeliveryHistory:
-    def __init__(self, store: LedgerStore, business: str, key: Key | None) -> None:
+    def __init__(self, store: LedgerStore, business: str, key: ApiKey | None) -> None:
         """An operator passes no key, and may see all deliveries."""
         self._store, self._business, self._key = store, business, key
         self._accounts = {one.account_number for one in key.accounts} if key and RIGHT_READ in key.rights else set()
@@ -90,7 +90,7 @@ class DeliveryHistory:
 class _Caller(NamedTuple):
     business: str
     author: str
-    key: Key | None = None  # None for an operator
+    key: ApiKey | None = None  # None for an operator
 
 
 class CallbacksServicer(callbacks_pb2_grpc.CallbacksServiceServicer):

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from kibubu.business.v1.accounts_pb2 import Bill, PresentBill, StoredBill
 from kibubu.business.v1.common_pb2 import REASON_INVALID, REASON_WRONG_STATE, Party
-from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, Key
+from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT
 from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, Operation
 
 from node.ledger.records import REFERENCE_BYTES_MAX
 from node.products.bills.records import BILL, BILLERS, BILLS, bill_key, business_key
+from node.service.api_keys.keys import ApiKey
 from node.service.limits import BILL_DESCRIPTION_CHARACTERS_MAX
 from node.service.operations import parties
 from node.service.operations.kinds import OrderKind
@@ -22,7 +23,7 @@ class PresentBillKind(OrderKind):
     def __init__(self, view: LedgerView) -> None:
         self._view = view
 
-    def begin(self, draft: Draft, key: Key, operation: Operation) -> None:
+    def begin(self, draft: Draft, key: ApiKey, operation: Operation) -> None:
         parties.require(key, RIGHT_COLLECT)
         bill = self._bill(key, operation.order.present_bill)
         name = bill_key(bill.biller.account_number, bill.reference.encode())
@@ -36,7 +37,7 @@ class PresentBillKind(OrderKind):
         operation.state, operation.account_number = STATE_COMPLETED, bill.biller.account_number
         operation.bill.CopyFrom(bill)
 
-    def _bill(self, key: Key, order: PresentBill) -> Bill:
+    def _bill(self, key: ApiKey, order: PresentBill) -> Bill:
         order.reference = with_plain_spaces(order.reference)
         _check(order)
         named = order.biller if order.biller.number else Party(kind="paybill")

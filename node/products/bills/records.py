@@ -14,13 +14,14 @@ import numpy as np
 from kibubu.business.v1 import accounts_pb2 as pb
 from kibubu.business.v1.accounts_pb2 import StoredBill
 from kibubu.business.v1.common_pb2 import REASON_NOT_FOUND, Party
-from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_READ, Key
+from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_READ
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_PAY_BILL
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountKind, Column
 from node.payments.plan import derived_id
 from node.service.accounts.status import SHUT
+from node.service.api_keys.keys import ApiKey
 from node.service.limits import NAMES_REMEMBERED_MAX
 from node.service.operations import paging, parties
 from node.service.operations.payment_orders import with_plain_spaces
@@ -88,7 +89,7 @@ class Bills:
         self._paybills: set[int] = set()  # An account's kind never changes, so each account is checked once.
         self._accounts_seen = 0
 
-    async def list_billers(self, key: Key, request: pb.ListBillersRequest) -> pb.ListBillersResponse:
+    async def list_billers(self, key: ApiKey, request: pb.ListBillersRequest) -> pb.ListBillersResponse:
         accounts: Iterable[int]
         if request.paybill:
             named = Party(kind="paybill", number=request.paybill)
@@ -109,7 +110,7 @@ class Bills:
         self._accounts_seen = end
         return sorted(self._paybills)
 
-    def _billers_of(self, key: Key, customer: int) -> Iterator[int]:
+    def _billers_of(self, key: ApiKey, customer: int) -> Iterator[int]:
         parties.require(key, RIGHT_READ)
         sees_all = parties.may_read(self._view, key, customer)
         billers = (int(one.value) for one in paging.appended(self._store, BILLERS, str(customer), paging.ALL_TIME))
@@ -124,7 +125,7 @@ class Bills:
         party = Party(kind="paybill", number=number, name=view.parties.name_of(account), account_number=account)
         return pb.Account(party=party, name=party.name, currency=currency, status=pb.ACCOUNT_STATUS_OPEN)
 
-    async def list_bills(self, key: Key, request: pb.ListBillsRequest) -> pb.ListBillsResponse:
+    async def list_bills(self, key: ApiKey, request: pb.ListBillsRequest) -> pb.ListBillsResponse:
         parties.require(key, RIGHT_READ, RIGHT_COLLECT)
         bills, count = await paging.page_of(self._bills(key, request, request.window), request.window)
         async for bill in paging.paced(bills):
@@ -141,7 +142,7 @@ class Bills:
         past = self._view.history
         return int(payment.record["amount_minor"]) - past.returned_minor(id_of(payment)) if past.moved(payment) else 0
 
-    def _bills(self, key: Key, request: pb.ListBillsRequest, window: pb.Window) -> Iterator[pb.Bill | None]:
+    def _bills(self, key: ApiKey, request: pb.ListBillsRequest, window: pb.Window) -> Iterator[pb.Bill | None]:
         accounts = [own.account_number for own in key.accounts if own.kind == "paybill"]
         if request.account.number:
             accounts = [parties.require_account(self._view, key, request.account).account_number]
@@ -171,7 +172,7 @@ class Bills:
             if payment is not None and bill_key(biller, whole_reference(self._store, payment).encode()) == key:
                 yield payment
 
-    async def list_payments(self, key: Key, request: pb.ListBillsRequest) -> pb.ListEntriesResponse:
+    async def list_payments(self, key: ApiKey, request: pb.ListBillsRequest) -> pb.ListEntriesResponse:
         """List a bill's payments: all of them for the biller, and only the customer's for a reader of that account."""
         view, window = self._view, request.window
         parties.require(key, RIGHT_READ)

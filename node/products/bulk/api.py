@@ -17,7 +17,7 @@ from kibubu.business.v1 import accounts_pb2
 from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.accounts_pb2 import BatchRow, StoredBatch, StoredBatchPart, SubmitBatch
 from kibubu.business.v1.common_pb2 import REASON_INVALID, REASON_NOT_FOUND, REASON_TOO_LARGE, REASON_UNAVAILABLE
-from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_PAY_OUT, RIGHT_READ, Key
+from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_PAY_OUT, RIGHT_READ
 from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, STATE_FAILED, Operation
 
 from node.ledger import layout
@@ -29,6 +29,7 @@ from node.products.bulk import rules
 from node.products.bulk.jobs import TERMS, Engine, Payout
 from node.products.bulk.records import Batches
 from node.products.bulk.rules import API_BATCH, API_BATCH_PART, api_part_key, api_rows_of, repeats_of
+from node.service.api_keys.keys import ApiKey
 from node.service.limits import BATCH_ROW_BYTES_MAX, BATCH_START_DAYS_MAX, BULK_ROWS_MAX
 from node.service.operations import paging, parties
 from node.service.operations.kinds import Next, OrderKind
@@ -99,7 +100,7 @@ def _store(
     draft.append(API_BATCH, operation.operation_id, progress)
 
 
-def batch_operation(draft: Draft, key: Key, batch_id: str) -> Operation:
+def batch_operation(draft: Draft, key: ApiKey, batch_id: str) -> Operation:
     """Return the operation that submitted the batch. Raise RefusedError if the key has no such batch."""
     operation = draft.operation(id_in(batch_id))
     if operation is None or not operation.order.HasField("submit_batch") or not parties.concerns(key, operation):
@@ -124,7 +125,7 @@ def described_batch(draft: Draft, operation: Operation) -> accounts_pb2.PayoutBa
 
 
 async def get_batch(
-    view: LedgerView, key: Key, request: accounts_pb2.GetPayoutBatchRequest
+    view: LedgerView, key: ApiKey, request: accounts_pb2.GetPayoutBatchRequest
 ) -> accounts_pb2.GetPayoutBatchResponse:
     draft = Draft(view.store, view.time_ns())
     operation = batch_operation(draft, key, request.batch_id)
@@ -156,7 +157,7 @@ class SubmitBatchKind(OrderKind):
         self._slots = asyncio.Semaphore(_PARTS_AT_ONCE)
         self.prepare, self.store_slice = self._store_rows, self._store_slice
 
-    async def _store_slice(self, key: Key, operation: Operation, some: pb.BatchSlice) -> None:
+    async def _store_slice(self, key: ApiKey, operation: Operation, some: pb.BatchSlice) -> None:
         """Store the parts that this slice completes, and count all stored rows in the operation."""
         by_row = defaultdict[int, list[pb.NamedParty]](list)
         for one in operation.personal_context.named:
@@ -190,7 +191,7 @@ class SubmitBatchKind(OrderKind):
             if (first := first + len(part.rows)) >= end:
                 return
 
-    async def _store_rows(self, key: Key, operation: Operation) -> None:
+    async def _store_rows(self, key: ApiKey, operation: Operation) -> None:
         order, batch = operation.order.submit_batch, operation.batch
         await self._store_slice(key, operation, pb.BatchSlice(rows=order.rows, is_last=True))
         batch.batch_id = operation.operation_id.hex()
@@ -198,7 +199,7 @@ class SubmitBatchKind(OrderKind):
         order.ClearField("rows")
 
     def _store_part(
-        self, key: Key, operation: Operation, number: int, submitted: list[BatchRow],
+        self, key: ApiKey, operation: Operation, number: int, submitted: list[BatchRow],
         names: list[list[pb.NamedParty]], repeated: rules.RepeatedRows, draft: Draft,
     ) -> StoredBatchPart:  # fmt: skip
         """Validate and store one part.
@@ -214,7 +215,7 @@ class SubmitBatchKind(OrderKind):
                     screening.keep_named_parties(self._view, draft, row_payment_id(part_key, at), row, names[at])
         return part
 
-    def begin(self, draft: Draft, key: Key, operation: Operation) -> None:
+    def begin(self, draft: Draft, key: ApiKey, operation: Operation) -> None:
         batch = operation.batch
         if not batch.accepted_rows:
             operation.state = STATE_COMPLETED
@@ -327,13 +328,13 @@ class DecideBatchKind(OrderKind):
         self._operations = parts.operations
         self.prepare = self._decide
 
-    async def _decide(self, key: Key, operation: Operation) -> None:
+    async def _decide(self, key: ApiKey, operation: Operation) -> None:
         parties.require(key, RIGHT_APPROVE)
         answer = await self._operations.write(partial(self._decide_in, key, operation))
         if answer.HasField("refusal"):
             raise RefusedError(answer.refusal.reason, "batch_id", answer.refusal.sentence)
 
-    def _decide_in(self, key: Key, operation: Operation, draft: OperationBatch) -> pb.Answer:
+    def _decide_in(self, key: ApiKey, operation: Operation, draft: OperationBatch) -> pb.Answer:
         order = operation.order.decide_batch
         decision = pb.DECISION_APPROVE if order.approve else pb.DECISION_REJECT
         operation_id = batch_operation(draft, key, order.batch_id).operation_id
@@ -342,7 +343,7 @@ class DecideBatchKind(OrderKind):
         except RefusedError as error:
             raise RefusedError(error.refusal.reason, "batch_id", error.refusal.sentence) from None
 
-    def begin(self, draft: Draft, key: Key, operation: Operation) -> None:
+    def begin(self, draft: Draft, key: ApiKey, operation: Operation) -> None:
         decided = batch_operation(draft, key, operation.order.decide_batch.batch_id)
         operation.state, operation.account_number = STATE_COMPLETED, decided.account_number
         operation.batch.CopyFrom(described_batch(draft, decided))

@@ -8,26 +8,27 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
-from functools import cache
+from functools import cache, partial
 from itertools import accumulate, islice
 from typing import NamedTuple
 
 from kibubu.bulk.v1.bulk_pb2 import BATCH_STATE_APPROVED, Batch, Problem, Row, SubmitBatchRequest
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.accounts_pb2 import BatchRow, StoredBatch, StoredBatchPart
-from kibubu.business.v1.keys_pb2 import REPEATS_PAY, REPEATS_REFUSE, Key
+from kibubu.business.v1.keys_pb2 import REPEATS_PAY, REPEATS_REFUSE
 from kibubu.business.v1.operations_pb2 import STATE_FAILED, Operation, Transaction
 
 from kibubu_client.currencies import BY_NUMBER, CURRENCIES
 from kibubu_client.phones import MsisdnError, read_phone
 from kibubu_client.references import reference_key
+from node.ledger.columns import Column
 from node.ledger.documents import BODY_BYTES_MAX
 from node.ledger.statuses import PaymentStatus
 from node.payments.tariffs import Tariff
 from node.products.bulk.jobs import TERMS, TimeSlicer
 from node.products.bulk.records import ID_FORM, Batches, BatchHeader, StoredRow, list_batches
 from node.service import limits
-from node.service.api_keys.keys import BUSINESS_ACCOUNT
+from node.service.api_keys.keys import BUSINESS_ACCOUNT, ApiKey
 from node.service.limits import BULK_CHECKED_ROWS_MAX, BULK_ROWS_MAX
 from node.service.operations import parties
 from node.service.operations.payment_orders import check_currency, check_possible, with_plain_spaces
@@ -192,7 +193,7 @@ def part_from(rows: Sequence[BatchRow], first: int) -> list[BatchRow]:
 class RepeatedRows:
     """Finds the rows of one batch that have the payee, amount and reference of an earlier row."""
 
-    def __init__(self, key: Key) -> None:
+    def __init__(self, key: ApiKey) -> None:
         self._repeats = key.repeats
         self._first_rows: dict[tuple[int, int, str], int] = {}
         self._rows_before = 0
@@ -220,7 +221,7 @@ def _api_row_likeness(row: BatchRow) -> tuple[int, int, str]:
 
 
 def validated_part(
-    view: LedgerView, key: Key, rows: Iterable[BatchRow], payer: int, repeated: RepeatedRows
+    view: LedgerView, key: ApiKey, rows: Iterable[BatchRow], payer: int, repeated: RepeatedRows
 ) -> StoredBatchPart:
     """Validate one part's rows, and mark the invalid ones. `payer` is the account of earlier accepted rows, or 0."""
     part = StoredBatchPart(rows=rows)
@@ -238,7 +239,7 @@ def validated_part(
     return part
 
 
-def _accept(view: LedgerView, key: Key, row: BatchRow, payer: int) -> int:
+def _accept(view: LedgerView, key: ApiKey, row: BatchRow, payer: int) -> int:
     check_currency(view, row.currency)
     row.reference = with_plain_spaces(row.reference)
     for _, _, status in row_faults(row.amount_minor, row.reference):
@@ -254,7 +255,7 @@ def _accept(view: LedgerView, key: Key, row: BatchRow, payer: int) -> int:
     transaction = Transaction(
         kind=TERMS.kind, payer=row.payer, payee=row.payee, amount_minor=row.amount_minor, currency=row.currency
     )
-    check_possible(view, transaction, view.time_ns())
+    check_possible(view, transaction, view.time_ns(), partial(view.store.columns.item, column=Column.FLAGS))
     return row.payer.account_number
 
 

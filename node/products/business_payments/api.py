@@ -14,7 +14,7 @@ from functools import partial
 
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
-from kibubu.business.v1.keys_pb2 import RIGHT_PAY_OUT, RIGHT_READ, RIGHT_REVERSE, Key
+from kibubu.business.v1.keys_pb2 import RIGHT_PAY_OUT, RIGHT_READ, RIGHT_REVERSE
 
 from kibubu_client.currencies import CURRENCIES
 from node.ledger.columns import Column
@@ -26,7 +26,7 @@ from node.products.business_payments.rules import OperationPayer, valid_order
 from node.products.pay_requests.public import OPEN, PayRequests, ask
 from node.products.qr.public import QR_CODE, fill_from_code
 from node.service.accounts.status import SHUT
-from node.service.api_keys.keys import Keys
+from node.service.api_keys.keys import ApiKey, Keys
 from node.service.operations import parties, stored
 from node.service.operations.kinds import Consents, Next, OrderKind
 from node.service.operations.payment_orders import check_possible
@@ -55,7 +55,7 @@ class QuotationKind(OrderKind):
     def __init__(self, view: LedgerView, outside: OutsidePayees) -> None:
         self._view, self._outside = view, outside
 
-    def begin(self, draft: Draft, key: Key, operation: pb.Operation) -> None:
+    def begin(self, draft: Draft, key: ApiKey, operation: pb.Operation) -> None:
         view, pay, transaction = self._view, operation.order.quotation, operation.transaction
         pay.code, pay.quotation_id = "", b""
         rules.require_right(key, pay)
@@ -65,7 +65,7 @@ class QuotationKind(OrderKind):
             return
         is_own = rules.find_parties(view, key, pay, operation, has_consent=False)
         transaction.kind = rules.kind_of(pay, transaction, is_asked=not is_own)
-        check_possible(view, transaction, draft.now_ns)
+        check_possible(view, transaction, draft.now_ns, draft.flags_of)
         order = valid_order(view, operation)
         price = priced(view, order, draft.now_ns)
         if price.price_refusal:
@@ -85,7 +85,7 @@ class QuotationKind(OrderKind):
         return step
 
 
-def _take_quoted_terms(draft: Draft, key: Key, pay: pb.Pay, transaction: pb.Transaction) -> None:
+def _take_quoted_terms(draft: Draft, key: ApiKey, pay: pb.Pay, transaction: pb.Transaction) -> None:
     """Set an international transfer's payee currency, and the guaranteed rate if the order names a quotation."""
     currency = pay.payee_currency
     if pay.quotation_id:
@@ -120,10 +120,12 @@ class PayKind(OrderKind):
 
     def read_ahead(self, draft: Draft, operations: Sequence[pb.Operation]) -> None:
         orders = [one.order.pay for one in operations]
-        parties.read_phones(self._view, [(one.payee, one.currency) for one in orders])
-        draft.read_ahead(OPEN, parties.read_phones(self._view, [(one.payer, one.currency) for one in orders]))
+        payees = parties.read_phones(self._view, [(one.payee, one.currency) for one in orders])
+        payers = parties.read_phones(self._view, [(one.payer, one.currency) for one in orders])
+        draft.read_flags_ahead(payees + payers)
+        draft.read_ahead(OPEN, payers)
 
-    def begin(self, draft: Draft, key: Key, operation: pb.Operation) -> Next | None:
+    def begin(self, draft: Draft, key: ApiKey, operation: pb.Operation) -> Next | None:
         try:
             step = self._begin(draft, key, operation)
             if operation.HasField("personal_context"):
@@ -133,7 +135,7 @@ class PayKind(OrderKind):
         finally:
             operation.order.pay.ClearField("code")
 
-    def _begin(self, draft: Draft, key: Key, operation: pb.Operation) -> Next | None:
+    def _begin(self, draft: Draft, key: ApiKey, operation: pb.Operation) -> Next | None:
         view, pay, transaction = self._view, operation.order.pay, operation.transaction
         if is_scanned := pay.payee.kind == QR_CODE:
             fill_from_code(view, draft, key, operation)
@@ -154,7 +156,7 @@ class PayKind(OrderKind):
         if is_asked and not operation.account_number:
             self._name_requester(key, operation)
         transaction.kind = rules.kind_of(pay, transaction, is_asked=is_asked)
-        check_possible(view, transaction, draft.now_ns)
+        check_possible(view, transaction, draft.now_ns, draft.flags_of)
         if is_abroad:
             valid_order(view, operation)
             _use_quotation(draft, operation)
@@ -168,7 +170,7 @@ class PayKind(OrderKind):
         operation.spending.CopyFrom(spending)
         return None
 
-    def _take_consent(self, draft: Draft, key: Key, operation: pb.Operation, *, is_own: bool) -> None:
+    def _take_consent(self, draft: Draft, key: ApiKey, operation: pb.Operation, *, is_own: bool) -> None:
         payer, field = operation.transaction.payer, "code" if operation.order.pay.code else "consent_id"
         account = self._consents.take(draft, key, operation)
         if not account or payer.account_number not in (0, account):
@@ -176,7 +178,7 @@ class PayKind(OrderKind):
         if not is_own:
             payer.CopyFrom(parties.party_of(self._view, account))
 
-    def _name_requester(self, key: Key, operation: pb.Operation) -> None:
+    def _name_requester(self, key: ApiKey, operation: pb.Operation) -> None:
         """Record the business as the requester of a transfer to a third party.
 
         This requires the right to pay out, because a key that may only collect must direct money only to its own
@@ -261,7 +263,7 @@ class ReverseKind(OrderKind):
     def __init__(self, view: LedgerView, paying: OperationPayer, reading: OperationReader) -> None:
         self._view, self._paying, self._reading = view, paying, reading
 
-    def begin(self, draft: Draft, key: Key, operation: pb.Operation) -> None:
+    def begin(self, draft: Draft, key: ApiKey, operation: pb.Operation) -> None:
         parties.require(key, RIGHT_REVERSE)
         reverse, transaction = operation.order.reverse, operation.transaction
         original = self._original(key, reverse)
@@ -290,7 +292,7 @@ class ReverseKind(OrderKind):
         if giver is not None:
             operation.spending.CopyFrom(pb.Spending(amount_minor=transaction.amount_minor, currency=paid.currency))
 
-    def _original(self, key: Key, reverse: pb.Reverse) -> pb.Operation:
+    def _original(self, key: ApiKey, reverse: pb.Reverse) -> pb.Operation:
         if reverse.amount_minor < 0:
             raise refused_by(PaymentStatus.AMOUNT_MUST_BE_POSITIVE)
         by_id = pb.Lookup(operation_id=reverse.operation_id)
@@ -349,13 +351,13 @@ def _link(transaction: pb.Transaction, original: pb.Operation) -> None:
 
 
 class NoticeKind(OrderKind):
-    def begin(self, draft: Draft, key: Key, operation: pb.Operation) -> None:
+    def begin(self, draft: Draft, key: ApiKey, operation: pb.Operation) -> None:
         parties.require(key, RIGHT_READ)
         operation.state = pb.STATE_COMPLETED
 
 
 class RefusedKind(OrderKind):
-    def begin(self, draft: Draft, key: Key, operation: pb.Operation) -> None:
+    def begin(self, draft: Draft, key: ApiKey, operation: pb.Operation) -> None:
         refusal = operation.order.refused
         error = RefusedError(refusal.reason, refusal.field, refusal.sentence)
         error.refusal.CopyFrom(refusal)

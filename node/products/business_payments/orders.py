@@ -12,7 +12,7 @@ from functools import partial
 from kibubu.business.v1 import accounts_pb2
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
-from kibubu.business.v1.keys_pb2 import RIGHT_PAY_OUT, Key
+from kibubu.business.v1.keys_pb2 import RIGHT_PAY_OUT
 from kibubu.payments.v1.payments_pb2 import QuotePaymentResponse
 
 from kibubu_client.currencies import CURRENCIES
@@ -22,6 +22,7 @@ from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import BUSINESS_KEYS, MERCHANT_KEYS
 from node.products.business_payments import rules
 from node.products.rails import public as rails
+from node.service.api_keys.keys import ApiKey
 from node.service.operations import parties, stored
 from node.service.operations.kinds import Next
 from node.service.operations.operation_limits import NUMBER_CHARACTERS_MAX, REFERENCE_CHARACTERS_MAX
@@ -55,7 +56,7 @@ class OutsidePayees:
         self._view, self._quotes = parts.view, parts.shared(rails.OutgoingQuotes)
         self._answers: OrderedDict[bytes, QuotePaymentResponse] = OrderedDict()  # by operation ID
 
-    def begin(self, key: Key, pay: pb.Pay, operation: pb.Operation) -> bool:
+    def begin(self, key: ApiKey, pay: pb.Pay, operation: pb.Operation) -> bool:
         """Fill in and check the transaction if its payee is outside, and return whether it is. Raises RefusedError."""
         view, transaction = self._view, operation.transaction
         is_settlement = pay.purpose == pb.PURPOSE_SETTLEMENT
@@ -90,7 +91,7 @@ class OutsidePayees:
         add_taxes(transaction, price.fee)
         return True
 
-    def _route(self, key: Key, pay: pb.Pay, transaction: pb.Transaction) -> str:
+    def _route(self, key: ApiKey, pay: pb.Pay, transaction: pb.Transaction) -> str:
         """Return the provider of a phone number that has no account here, or ""."""
         view, payee, currency = self._view, pay.payee, transaction.payee_currency or pay.currency
         plan = rails.plan_now(view, pay.currency) if payee.kind == "msisdn" and pay.purpose in _TO_A_PHONE else None
@@ -141,7 +142,9 @@ class OutsidePayees:
         if len(self._answers) > ANSWERS_KEPT_MAX:
             self._answers.popitem(last=False)
 
-    async def get_account(self, key: Key, request: accounts_pb2.GetAccountRequest) -> accounts_pb2.GetAccountResponse:
+    async def get_account(
+        self, key: ApiKey, request: accounts_pb2.GetAccountRequest
+    ) -> accounts_pb2.GetAccountResponse:
         """Return the name that the partner gives for an account at another institution."""
         parties.require(key, RIGHT_PAY_OUT)
         named = request.account

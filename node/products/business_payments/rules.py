@@ -15,7 +15,7 @@ from weakref import WeakValueDictionary
 
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
-from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ, Key
+from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ
 from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, Operation
 from msgspec.structs import replace
 
@@ -25,7 +25,7 @@ from node.ledger.records import reference_of
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import BUSINESS_KEYS, MERCHANT_KEYS
 from node.products.pay_requests.public import EXPIRE_S_MAX
-from node.service.api_keys.keys import Keys
+from node.service.api_keys.keys import ApiKey, Keys
 from node.service.operations import operation_limits, parties, stored
 from node.service.operations.kinds import Next
 from node.service.operations.payment_orders import check_currency, content_hash_of, order_of, with_plain_spaces
@@ -49,24 +49,23 @@ _PERSONAL = ("msisdn", "walletid")
 
 
 def find_parties(
-    view: LedgerView, key: Key, pay: pb.Pay, operation: pb.Operation, *, has_consent: bool, is_scanned: bool = False
+    view: LedgerView, key: ApiKey, pay: pb.Pay, operation: pb.Operation, *, has_consent: bool, is_scanned: bool = False
 ) -> bool:
     """Resolve and check the payer and payee, and return whether the money comes from the business's own account.
 
     An order with a consent may omit the payer, because the consent identifies the payer. `is_scanned` means that the
     payee comes from a QR code that this key may pay.
     """
-    transaction, currency = operation.transaction, pay.currency
+    transaction, currency, purpose = operation.transaction, pay.currency, pay.purpose
     transaction.amount_minor, transaction.currency = pay.amount_minor, currency[:3]
-    payer, payee = transaction.payer, transaction.payee
+    payer, payee, payer_account = transaction.payer, transaction.payee, 0
     if not has_consent or pay.payer.number:
-        named = _or_agent(pay.payer) if pay.purpose == pb.PURPOSE_DEPOSIT else pay.payer
-        payer.CopyFrom(parties.find(view, key, named, currency))
-    named = _or_agent(pay.payee) if pay.purpose == pb.PURPOSE_WITHDRAWAL else pay.payee
-    payee.CopyFrom(parties.find(view, key, named, transaction.payee_currency or currency))
-    own_payer = parties.own_account(key, payer.account_number)
-    own_payee = parties.own_account(key, payee.account_number)
-    if own_payer is not None and pay.purpose not in _FROM_OWN:
+        named = _or_agent(pay.payer) if purpose == pb.PURPOSE_DEPOSIT else pay.payer
+        payer_account = parties.fill(payer, view, key, named, currency)
+    named = _or_agent(pay.payee) if purpose == pb.PURPOSE_WITHDRAWAL else pay.payee
+    payee_account = parties.fill(payee, view, key, named, transaction.payee_currency or currency)
+    own_payer, own_payee = key.by_account_number.get(payer_account), key.by_account_number.get(payee_account)
+    if own_payer is not None and purpose not in _FROM_OWN:
         # At a checkout the buyer types the payer's number, and could enter one of the shop's own numbers.
         if payer.kind not in _PERSONAL:
             if pay.is_collection and own_payee is not None and not key.collects_from_own_accounts:
@@ -79,7 +78,7 @@ def find_parties(
             operation.account_number = own.account_number
             if party is payer or not transaction.payee_currency:
                 party.kind, party.number = own.kind, own.number
-    is_own = own_payer is not None or pay.purpose in _FROM_OWN or (not has_consent and payer.kind not in _PERSONAL)
+    is_own = own_payer is not None or purpose in _FROM_OWN or (not has_consent and payer.kind not in _PERSONAL)
     parties.require(key, RIGHT_PAY_OUT if is_own else RIGHT_COLLECT)
     check_form(view, pay)
     transaction.reference = checked_reference(pay.reference, operation_limits.REFERENCE_CHARACTERS_MAX)
@@ -87,9 +86,9 @@ def find_parties(
         raise _foreign("payer")
     if not is_own and own_payee is None and not is_scanned and not _is_to_person(view, pay, payee):
         raise _foreign("payee")
-    if not payer.account_number and (payer.number or not has_consent):
+    if not payer_account and (payer.number or not has_consent):
         raise refused_by(PaymentStatus.PAYER_NOT_FOUND)
-    if not payee.account_number:
+    if not payee_account:
         raise refused_by(PaymentStatus.PAYEE_NOT_FOUND)
     return is_own
 
@@ -135,7 +134,7 @@ def checked_reference(text: str, length_max: int) -> str:
     return reference
 
 
-def require_right(key: Key, pay: pb.Pay) -> None:
+def require_right(key: ApiKey, pay: pb.Pay) -> None:
     """Refuse a key that has no right to make payments of this purpose.
 
     This must run before any check whose refusal is stored. `find_parties` checks the exact right later.
@@ -225,9 +224,7 @@ class OperationPayer:
         balance_minor, transaction = posted.available_minor.get(operation.account_number), operation.transaction
         if balance_minor is None or posted.content_hash != content_hash_of(operation):
             return False
-        transaction.fee_minor = transaction.payee_fee_minor = 0
-        del transaction.taxes[:], transaction.payee_taxes[:]
-        transaction.MergeFrom(posted.result)
+        posted.add_to(transaction)
         operation.state = STATE_COMPLETED
         if self._may_read_balance(operation):
             transaction.balance_minor = balance_minor
@@ -235,7 +232,7 @@ class OperationPayer:
 
     def _may_read_balance(self, operation: Operation) -> bool:
         key = self._keys.find(operation.key_id)
-        return key is not None and RIGHT_READ in key.rights and bool(parties.own_account(key, operation.account_number))
+        return key is not None and RIGHT_READ in key.rights and operation.account_number in key.by_account_number
 
     async def _pay_validated(self, operation: Operation, turn_account: int, check: Check) -> None:
         """Make a payment that the payee must validate, limiting how many of one business's payments do so at once.

@@ -12,7 +12,7 @@ from functools import partial
 from kibubu.business.v1 import accounts_pb2 as pb
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_INVALID, REASON_NOT_FOUND, REASON_WRONG_STATE, Party
-from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ, Key
+from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ
 from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, Operation
 from kibubu.customers.v1.customers_pb2 import RegisterRequest
 from kibubu.feed.v1.feed_pb2 import ACCOUNT_CHANGE_BLOCKED
@@ -36,6 +36,7 @@ from node.service.accounts.customer_records import (
     Suspension,
 )
 from node.service.accounts.status import SHUT
+from node.service.api_keys.keys import ApiKey
 from node.service.limits import ACCOUNT_NOTE_CHARACTERS_MAX
 from node.service.operations import parties
 from node.service.operations.kinds import OrderKind
@@ -104,7 +105,7 @@ class Subject(Struct, frozen=True):
     def notes_key(self) -> str:
         return self.customer.registration_id.hex() if self.customer is not None else str(self.account)
 
-    def is_managed_by(self, key: Key) -> bool:
+    def is_managed_by(self, key: ApiKey) -> bool:
         """Return whether the account is one of the key's own, or was registered by the key's agent."""
         agent = self.customer.agent_account if self.customer is not None else 0
         return any(own.account_number in (self.account, agent) for own in key.accounts)
@@ -114,7 +115,7 @@ class Holders:
     def __init__(self, states: CustomerStates) -> None:
         self._states, self._view = states, states.view
 
-    async def get_account(self, key: Key, request: pb.GetAccountRequest) -> pb.GetAccountResponse:
+    async def get_account(self, key: ApiKey, request: pb.GetAccountRequest) -> pb.GetAccountResponse:
         subject = self.find(key, request.account, request.currency)
         if request.needs_balance:
             parties.require_reading(self._view, key, subject.account)
@@ -128,7 +129,7 @@ class Holders:
             balance.available_minor = balance.current_minor - balance.reserved_minor
         return pb.GetAccountResponse(account=account)
 
-    def find(self, key: Key, party: Party, currency: str = "") -> Subject:
+    def find(self, key: ApiKey, party: Party, currency: str = "") -> Subject:
         if (found := parties.find_account(self._view, key, party, currency)) is not None:
             account = found.account_number
             return Subject(found, parties.currency_of(self._view, account), self._states.customer(account))
@@ -175,7 +176,7 @@ class AccountChangeRequest:
     between the two KYC tiers that registration offers.
     """
 
-    def __init__(self, states: CustomerStates, key: Key, subject: Subject, order: pb.ChangeAccount) -> None:
+    def __init__(self, states: CustomerStates, key: ApiKey, subject: Subject, order: pb.ChangeAccount) -> None:
         self._states, self._key, self._subject, self._order = states, key, subject, order
         self._holders = Holders(states)
         self._flags = states.column(subject.account, Column.FLAGS)
@@ -300,9 +301,9 @@ class _AccountKind(OrderKind):
         self.prepare = self._log_decision
 
     @abstractmethod
-    def _decide(self, key: Key, operation: Operation, decision_id: bytes) -> CustomerDecision: ...
+    def _decide(self, key: ApiKey, operation: Operation, decision_id: bytes) -> CustomerDecision: ...
 
-    async def _log_decision(self, key: Key, operation: Operation) -> None:
+    async def _log_decision(self, key: ApiKey, operation: Operation) -> None:
         fingerprint = self._log.fingerprint("Operation", operation.operation_id, operation.content_hash.hex())
         if operation.order.HasField("register_customer"):  # This applies if the registration is refused.
             phones = (normalised(operation.order.register_customer.msisdn, own.currency) for own in key.accounts)
@@ -316,7 +317,7 @@ class _AccountKind(OrderKind):
         if operation.registration_id:
             operation.registration_id = fingerprint.key
 
-    def _complete(self, key: Key, operation: Operation, party: Party) -> None:
+    def _complete(self, key: ApiKey, operation: Operation, party: Party) -> None:
         operation.state = STATE_COMPLETED
         try:
             subject = self._holders.find(key, party)
@@ -333,7 +334,7 @@ class _AccountKind(OrderKind):
 
 
 class RegisterCustomerKind(_AccountKind):
-    def _decide(self, key: Key, operation: Operation, decision_id: bytes) -> CustomerDecision:
+    def _decide(self, key: ApiKey, operation: Operation, decision_id: bytes) -> CustomerDecision:
         parties.require(key, RIGHT_COLLECT)
         order, agents = operation.order.register_customer, [own for own in key.accounts if own.kind == "agent"]
         if not agents:
@@ -352,19 +353,19 @@ class RegisterCustomerKind(_AccountKind):
         noted = NOTES.command(decision_id.hex(), Notes(operation.operation_id))
         return replace(decision, records=[*decision.records, noted])
 
-    def begin(self, draft: Draft, key: Key, operation: Operation) -> None:
+    def begin(self, draft: Draft, key: ApiKey, operation: Operation) -> None:
         order = operation.order.register_customer
         order.ClearField("identity")  # Other keys can read operations, and an ID number can reset a PIN.
         self._complete(key, operation, Party(kind="msisdn", number=order.msisdn))
 
 
 class ChangeAccountKind(_AccountKind):
-    def _decide(self, key: Key, operation: Operation, decision_id: bytes) -> CustomerDecision:
+    def _decide(self, key: ApiKey, operation: Operation, decision_id: bytes) -> CustomerDecision:
         order = operation.order.change_account
         only_unfreezes = order == pb.ChangeAccount(account=order.account, status=pb.ACCOUNT_STATUS_OPEN)
         if not (only_unfreezes and RIGHT_APPROVE in key.rights):
             parties.require(key, RIGHT_PAY_OUT)
         return AccountChangeRequest(self._states, key, self._holders.find(key, order.account), order).decided()
 
-    def begin(self, draft: Draft, key: Key, operation: Operation) -> None:
+    def begin(self, draft: Draft, key: ApiKey, operation: Operation) -> None:
         self._complete(key, operation, operation.order.change_account.account)

@@ -13,7 +13,7 @@ from kibubu.business.v1 import accounts_pb2
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.accounts_pb2 import AskConsent, ChangeConsent, Consent, StoredConsent
 from kibubu.business.v1.common_pb2 import REASON_INVALID, REASON_NOT_FOUND, Party
-from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ, Key
+from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ
 from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, WAIT_CUSTOMER, Operation
 from kibubu.consents.v1 import consents_pb2 as pb
 
@@ -23,7 +23,7 @@ from node.payments.kinds import BUSINESS_KEYS
 from node.products.mandates.records import IN_FORCE, OF_BUSINESS, OPEN, ConsentStore, business_key, is_held_by
 from node.products.mandates.terms import allows_more, changed, completed
 from node.service.accounts.status import SHUT
-from node.service.api_keys.keys import BUSINESS_FORM
+from node.service.api_keys.keys import BUSINESS_FORM, ApiKey
 from node.service.limits import CODE_REDEEMERS_MAX, CONSENT_WAIT_S, CONSENTS_OPEN_MAX, CONSENTS_WAITING_MAX
 from node.service.operations import paging, parties
 from node.service.operations.kinds import Next, OrderKind
@@ -40,7 +40,7 @@ _PAGE_TOKEN = re.compile(r"([0-9]{1,20}/[0-9])/([1-9][0-9]{0,8})")  # account an
 
 
 async def get_consent(
-    view: LedgerView, key: Key, request: accounts_pb2.GetConsentRequest
+    view: LedgerView, key: ApiKey, request: accounts_pb2.GetConsentRequest
 ) -> accounts_pb2.GetConsentResponse:
     parties.require(key, RIGHT_READ, RIGHT_COLLECT)
     consents = ConsentStore(view)
@@ -49,7 +49,7 @@ async def get_consent(
 
 
 async def list_consents(
-    view: LedgerView, key: Key, request: accounts_pb2.ListConsentsRequest
+    view: LedgerView, key: ApiKey, request: accounts_pb2.ListConsentsRequest
 ) -> accounts_pb2.ListConsentsResponse:
     parties.require(key, RIGHT_READ, RIGHT_COLLECT)
     consents, account = ConsentStore(view), require_account(view, key, request.account).account_number
@@ -65,11 +65,11 @@ async def list_consents(
     return accounts_pb2.ListConsentsResponse(consents=[_shown(consents, key, one) for one in found], **count)
 
 
-def _shown(consents: ConsentStore, key: Key, stored: StoredConsent) -> Consent:
+def _shown(consents: ConsentStore, key: ApiKey, stored: StoredConsent) -> Consent:
     return shown_to(key, consents.reveal(stored, consents.described(stored)))
 
 
-def account_of_consent(view: LedgerView, key: Key, party: Party, wanted_currency: str) -> Party | None:
+def account_of_consent(view: LedgerView, key: ApiKey, party: Party, wanted_currency: str) -> Party | None:
     consents = ConsentStore(view)
     stored = consents.of_key(key, party.number)
     account, currency = stored.consent.account.account_number, stored.consent.currency
@@ -77,7 +77,7 @@ def account_of_consent(view: LedgerView, key: Key, party: Party, wanted_currency
     return None if consents.obstacle(stored) or not agrees else parties.party_of(view, account)
 
 
-def _named_consent(consents: ConsentStore, key: Key, account: Party, consent_id: str, code: str) -> StoredConsent:
+def _named_consent(consents: ConsentStore, key: ApiKey, account: Party, consent_id: str, code: str) -> StoredConsent:
     """Return the key's consent with this ID or code. Raise RefusedError if it is missing or for another account."""
     stored = consents.of_key(key, consent_id, code)
     names_itself = account.kind == BY_CONSENT and consents.find(account.number) == stored
@@ -88,7 +88,7 @@ def _named_consent(consents: ConsentStore, key: Key, account: Party, consent_id:
     return stored
 
 
-def link_allows_reading(view: LedgerView, key: Key, account: int) -> bool:
+def link_allows_reading(view: LedgerView, key: ApiKey, account: int) -> bool:
     """Return whether the account's owner has linked it to this key's business, with the right to read it."""
     return ConsentStore(view).lets_read(key, account)
 
@@ -156,7 +156,7 @@ class _ConsentKind(OrderKind):
 
 
 class AskConsentKind(_ConsentKind):
-    def begin(self, draft: Draft, key: Key, operation: Operation) -> Next | None:
+    def begin(self, draft: Draft, key: ApiKey, operation: Operation) -> Next | None:
         consents, order = ConsentStore(self._view, draft), operation.order.ask_consent
         consent = self._new(consents, key, order)
         consent.consent_id, operation.account_number = operation.operation_id.hex(), consent.payee.account_number
@@ -172,7 +172,7 @@ class AskConsentKind(_ConsentKind):
         _complete(consents, stored, operation)
         return None
 
-    def _new(self, consents: ConsentStore, key: Key, order: AskConsent) -> Consent:
+    def _new(self, consents: ConsentStore, key: ApiKey, order: AskConsent) -> Consent:
         if not order.kind or order.kind not in pb.ConsentKind.values():
             raise RefusedError(REASON_INVALID, "kind", "must be a mandate, a link or a code")
         require_rights(key, order.kind, order.terms)
@@ -192,14 +192,14 @@ class AskConsentKind(_ConsentKind):
             create_time_ns=consents.draft.now_ns,
         )
 
-    def _redeemer(self, key: Key, party: Party, currency: str) -> Party:
+    def _redeemer(self, key: ApiKey, party: Party, currency: str) -> Party:
         if not party.number and party.kind in BUSINESS_KEYS:
             return Party(kind=party.kind)
         return require_account(self._view, key, party, currency, "redeemers")
 
 
 class ChangeConsentKind(_ConsentKind):
-    def begin(self, draft: Draft, key: Key, operation: Operation) -> Next | None:
+    def begin(self, draft: Draft, key: ApiKey, operation: Operation) -> Next | None:
         consents, order = ConsentStore(self._view, draft), operation.order.change_consent
         code, order.code = order.code, ""  # Remove the secret code, because the order is stored even if it fails.
         stored = _named_consent(consents, key, order.account, order.consent_id, code)
@@ -241,7 +241,7 @@ def _change(consents: ConsentStore, stored: StoredConsent, order: ChangeConsent)
     return None
 
 
-def require_rights(key: Key, kind: int, terms: pb.Terms) -> None:
+def require_rights(key: ApiKey, kind: int, terms: pb.Terms) -> None:
     """Require the key's right for the strongest action that the consent allows. Each use is checked again."""
     may_pull = terms.may_pull or kind != pb.CONSENT_KIND_LINK
     parties.require(key, RIGHT_COLLECT if may_pull else RIGHT_PAY_OUT if terms.may_push else RIGHT_READ)
@@ -262,7 +262,7 @@ class BusinessConsents:
         self._view, self._operations = view, operations
 
     async def page(
-        self, key: Key | None, request: accounts_pb2.ListBusinessConsentsRequest
+        self, key: ApiKey | None, request: accounts_pb2.ListBusinessConsentsRequest
     ) -> accounts_pb2.ListBusinessConsentsResponse:
         if key is not None:
             parties.require(key, RIGHT_READ, RIGHT_COLLECT)
@@ -282,7 +282,7 @@ class BusinessConsents:
         return response
 
     async def cancel(
-        self, key: Key | None, request: accounts_pb2.CancelConsentRequest
+        self, key: ApiKey | None, request: accounts_pb2.CancelConsentRequest
     ) -> accounts_pb2.CancelConsentResponse:
         def change(draft: Draft) -> accounts_pb2.CancelConsentResponse:
             consents = ConsentStore(self._view, draft)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from kibubu.business.v1.accounts_pb2 import StoredConsent
 from kibubu.business.v1.common_pb2 import REASON_NO_CONSENT, REASON_RATE_LIMITED, Party
-from kibubu.business.v1.keys_pb2 import Key
 from kibubu.business.v1.operations_pb2 import Operation, Pay, Transaction
 from kibubu.consents.v1 import consents_pb2 as pb
 
@@ -17,6 +16,7 @@ from node.ledger.statuses import PaymentStatus
 from node.ledger.tiers import NS
 from node.products.mandates.records import ConsentStore, is_held_by
 from node.products.mandates.terms import last_due_day
+from node.service.api_keys.keys import ApiKey
 from node.service.limits import WRONG_CODES_HOUR_MAX
 from node.service.operations import parties
 from node.service.operations.refusals import RefusedError
@@ -44,7 +44,7 @@ class ConsentPayments:
     def __init__(self, view: LedgerView) -> None:
         self._view = view
 
-    def with_parties(self, draft: Draft, key: Key, pay: Pay) -> Pay:
+    def with_parties(self, draft: Draft, key: ApiKey, pay: Pay) -> Pay:
         if not pay.consent_id and pay.payee.kind != parties.BY_CONSENT:
             return pay
         consents, named = ConsentStore(self._view, draft), Pay()
@@ -62,7 +62,7 @@ class ConsentPayments:
                 named.payer.CopyFrom(stored.consent.account)
         return named
 
-    def take(self, draft: Draft, key: Key, operation: Operation) -> int:
+    def take(self, draft: Draft, key: ApiKey, operation: Operation) -> int:
         consents, pay, transaction = ConsentStore(self._view, draft), operation.order.pay, operation.transaction
         if pay.code:
             stored = _by_code(consents, key, pay.code, transaction.payer.account_number)
@@ -97,14 +97,14 @@ class ConsentPayments:
         consents.save(stored)
 
 
-def _mandate_or_link(consents: ConsentStore, key: Key, consent_id: str, field: str) -> StoredConsent:
+def _mandate_or_link(consents: ConsentStore, key: ApiKey, consent_id: str, field: str) -> StoredConsent:
     stored = consents.find(consent_id)
     if stored is None or not is_held_by(key, stored) or stored.consent.kind == pb.CONSENT_KIND_CODE:
         raise RefusedError(REASON_NO_CONSENT, field, "this API key has no such mandate or link")
     return stored
 
 
-def _by_code(consents: ConsentStore, key: Key, code: str, payer: int) -> StoredConsent:
+def _by_code(consents: ConsentStore, key: ApiKey, code: str, payer: int) -> StoredConsent:
     """Find a consent by its one-time code, limiting wrong guesses per hour.
 
     Guesses are counted per business and payer, so an attacker locks out neither a shop's other customers nor a
@@ -127,7 +127,7 @@ def _not_pushed(link: StoredConsent, pay: Pay) -> str:
     return "" if link.consent.terms.may_push else "the consent does not allow payments into the account"
 
 
-def _not_covered(key: Key, stored: StoredConsent, transaction: Transaction) -> str:
+def _not_covered(key: ApiKey, stored: StoredConsent, transaction: Transaction) -> str:
     consent, terms = stored.consent, stored.consent.terms
     if not terms.may_pull:
         return "the consent does not allow debiting the account"
@@ -146,7 +146,7 @@ def _not_covered(key: Key, stored: StoredConsent, transaction: Transaction) -> s
     return "the amount is above the consent's limit" if 0 < terms.amount_max_minor < transaction.amount_minor else ""
 
 
-def _is_for(key: Key, stored: StoredConsent, payee: Party) -> bool:
+def _is_for(key: ApiKey, stored: StoredConsent, payee: Party) -> bool:
     consent = stored.consent
     if consent.kind != pb.CONSENT_KIND_CODE:
         return payee.account_number == consent.payee.account_number

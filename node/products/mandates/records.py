@@ -12,13 +12,13 @@ from functools import partial
 
 from kibubu.business.v1.accounts_pb2 import Consent, StoredConsent, StoredPhoneConsents
 from kibubu.business.v1.common_pb2 import REASON_NOT_FOUND
-from kibubu.business.v1.keys_pb2 import Key
 from kibubu.consents.v1 import consents_pb2 as pb
 
 from kibubu_client.country_clock import clock_of
 from node.ledger.columns import Column
 from node.ledger.tiers import NS
 from node.products.mandates.terms import first_due_date
+from node.service.api_keys.keys import ApiKey
 from node.service.operations.paging import ALL_TIME, appended
 from node.service.operations.parties import own_account
 from node.service.operations.personal_data import add_names
@@ -45,7 +45,7 @@ def business_key(business: str, account: int, kind: int) -> str:
     return f"{business}/{account}/{kind}"
 
 
-def is_held_by(key: Key, stored: StoredConsent) -> bool:
+def is_held_by(key: ApiKey, stored: StoredConsent) -> bool:
     return stored.business == key.business and own_account(key, stored.consent.payee.account_number) is not None
 
 
@@ -79,7 +79,7 @@ class ConsentStore:
     def by_number(self, account: int, number: int) -> StoredConsent | None:
         return self.find(self.draft.read_or_empty(_BY_NUMBER, f"{account}/{number}"))
 
-    def of_key(self, key: Key, consent_id: str, code: str = "") -> StoredConsent:
+    def of_key(self, key: ApiKey, consent_id: str, code: str = "") -> StoredConsent:
         """Return the key's consent.
 
         Raise the same RefusedError whether it is missing or belongs to another business.
@@ -135,7 +135,7 @@ class ConsentStore:
     def today(self, currency: str) -> date:
         return clock_of(currency).date_of(self.draft.now_ns)
 
-    def lets_read(self, key: Key, account: int) -> bool:
+    def lets_read(self, key: ApiKey, account: int) -> bool:
         links = (one for one in self.open_of(account) if one.consent.terms.may_read and is_held_by(key, one))
         return any(not self.obstacle(link) for link in links)
 

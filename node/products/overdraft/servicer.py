@@ -9,7 +9,7 @@ import asyncio
 from typing import Any
 
 from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, Credential
-from kibubu.business.v1.keys_pb2 import RIGHT_PAY_OUT, RIGHT_READ, Key, Right
+from kibubu.business.v1.keys_pb2 import RIGHT_PAY_OUT, RIGHT_READ, Right
 from kibubu.overdraft.v1 import overdraft_pb2 as pb
 from kibubu.overdraft.v1 import overdraft_pb2_grpc
 from kibubu.raft.v1 import raft_pb2
@@ -39,6 +39,7 @@ from node.products.overdraft.terms import CONTROL, TermsVersions, lender_of, ter
 from node.service.accounts.status import SHUT
 from node.service.accounts.sub_accounts import SubAccounts, opening
 from node.service.accounts.suspense import find_system_account
+from node.service.api_keys.keys import ApiKey
 from node.service.approvals.maker_checker_rules import MakerCheckerRules
 from node.service.approvals.proposals import ProposalPolicy
 from node.service.approvals.staff_rules import kind_of
@@ -242,7 +243,7 @@ class OverdraftServicer(ProductServicer, overdraft_pb2_grpc.OverdraftServiceServ
             raise _forbidden("this API key does not have a lender's account")
         return own
 
-    def _lenders_key(self, credential: Credential, lender: int, right: Right.ValueType) -> Key:
+    def _lenders_key(self, credential: Credential, lender: int, right: Right.ValueType) -> ApiKey:
         """Raises RefusedError."""
         key = parties.key_of(self._parts.keys, credential)
         parties.require(key, right)
@@ -287,8 +288,8 @@ class OverdraftServicer(ProductServicer, overdraft_pb2_grpc.OverdraftServiceServ
         key = self._lenders_key(request.credential, lender, RIGHT_PAY_OUT)
         if request.currency in key.daily_max_minor:
             raise _forbidden("this API key has a daily limit, which draws would get around")
-        own = next(one for one in key.accounts if one.account_number == lender)
-        return key.key_id, own.approval_above_minor if own.HasField("approval_above_minor") else AMOUNT_MINOR_MAX
+        above_minor = key.by_account_number[lender].approval_above_minor
+        return key.key_id, AMOUNT_MINOR_MAX if above_minor is None else above_minor
 
     def _checked(
         self, request: pb.SetOverdraftLimitsRequest, lender: int, limit_max_minor: int

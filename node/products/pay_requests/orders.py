@@ -88,7 +88,7 @@ def open_orders(view: LedgerView, payments: Sequence[Payment]) -> dict[int, Orde
         one.original_payment_id or requests.numbered(account, one.pay_request_number)
         for one, (_, account) in zip(payments, callers, strict=True)
     ]
-    for at, operation in enumerate([stored.read(view.store, one) for one in ids]):
+    for at, operation in enumerate(map(stored.read_all(view.store, ids).get, ids)):
         if operation is not None and operation.request_number and now_ns < operation.expire_time_ns:
             due, payment = operation.transaction, payments[at]
             is_own = callers[at] == ((payer := due.payer).number, payer.account_number)

@@ -6,12 +6,13 @@ import hmac
 
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
-from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, Key
+from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT
 
 from node.ledger.tiers import NS
 from node.products.qr import rules
 from node.products.qr.rules import CodeError
 from node.products.qr.terms import needed_terms
+from node.service.api_keys.keys import ApiKey
 from node.service.operations import parties
 from node.service.operations.operation_limits import ANSWER_S_DEFAULT
 from node.service.operations.refusals import RefusedError
@@ -24,7 +25,7 @@ QR_CODE = "qr_code"  # the kind of payee whose number is the text of a code
 CODE_USE = RecordType("qr-use", TEXT_KEY, BYTES)  # the ID of a dynamic code's latest operation, by account and serial
 
 
-def fill_from_code(view: LedgerView, draft: Draft, key: Key, operation: pb.Operation) -> None:
+def fill_from_code(view: LedgerView, draft: Draft, key: ApiKey, operation: pb.Operation) -> None:
     """Put the code's payee, amount and reference into the order. Raises RefusedError.
 
     The code must be for one of the key's accounts, unless the key is a payer app's. Any other number gets the same

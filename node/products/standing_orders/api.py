@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kibubu.business.v1 import common_pb2 as common
-from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, Key
+from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT
 from kibubu.business.v1.operations_pb2 import STATE_COMPLETED, WAIT_CUSTOMER, Operation
 from kibubu.standing_orders.v1 import standing_orders_pb2 as pb
 
@@ -12,6 +12,7 @@ from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.ledger.tiers import NS
 from node.products.standing_orders import rules
 from node.products.standing_orders.records import OrderStore
+from node.service.api_keys.keys import ApiKey
 from node.service.operations import parties
 from node.service.operations.kinds import Next, OrderKind
 from node.service.operations.refusals import RefusedError, refused_by
@@ -27,7 +28,7 @@ class AskStandingOrderKind(OrderKind):
     def __init__(self, view: LedgerView) -> None:
         self._view = view
 
-    def begin(self, draft: Draft, key: Key, operation: Operation) -> Next | None:
+    def begin(self, draft: Draft, key: ApiKey, operation: Operation) -> Next | None:
         order_store, ask = OrderStore(self._view, draft), operation.order.ask_standing_order
         terms = ask.terms
         parties.require(key, RIGHT_COLLECT)

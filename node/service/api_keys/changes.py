@@ -21,6 +21,7 @@ from node.service.api_keys.keys import (
     API_KEY,
     BUSINESS_ACCOUNT,
     SECRET_OWNER,
+    ApiKey,
     BoundAccount,
     BusinessAccount,
     SecretOwner,
@@ -152,7 +153,7 @@ def widens_key(before: StoredKey | None, after: StoredKey) -> bool:
     )
 
 
-def is_within(key: StoredKey, own: Key) -> bool:
+def is_within(key: StoredKey, own: ApiKey) -> bool:
     """Return whether `key` has only accounts and rights that `own` has, and no higher daily spending limit."""
     spends = not _SPENDING.isdisjoint(key.rights)
     limited = {one.currency for one in key.accounts if spends and one.currency in own.daily_max_minor}
@@ -164,7 +165,7 @@ def is_within(key: StoredKey, own: Key) -> bool:
     )
 
 
-def check_power(own: Key, key: StoredKey) -> None:
+def check_power(own: ApiKey, key: StoredKey) -> None:
     """Raise InvalidRequestError unless the holder of the key `own` may manage `key`."""
     if Right.RIGHT_APPROVE not in own.rights:
         raise InvalidRequestError("credential: changing API keys requires a key with the right to approve")

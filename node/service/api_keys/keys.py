@@ -11,7 +11,7 @@ from __future__ import annotations
 import hashlib
 import hmac
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 import msgspec
@@ -105,9 +105,45 @@ def hash_of(secret: str) -> str:
     return hashlib.sha256(b"kibubu api key\x1f" + secret.encode()).hexdigest()
 
 
+class OwnAccount(BoundAccount, frozen=True):
+    """An account that an API key may use now."""
+
+    approval_above_minor: int | None
+
+
+class ApiKey(Struct, frozen=True):
+    """The facts of a valid API key. Each order reads them many times, which is slow in a protobuf message."""
+
+    message: Key
+    key_id: str
+    business: str
+    holder: str
+    accounts: tuple[OwnAccount, ...]
+    by_account_number: Mapping[int, OwnAccount]
+    rights: frozenset[Right.ValueType]
+    daily_max_minor: Mapping[str, int]
+    repeats: Repeats.ValueType
+    collects_from_own_accounts: bool
+
+    @classmethod
+    def of(cls, key: Key) -> ApiKey:
+        accounts = tuple(
+            OwnAccount(
+                one.kind, one.number, one.currency, one.account_number,
+                one.approval_above_minor if one.HasField("approval_above_minor") else None,
+            )
+            for one in key.accounts
+        )  # fmt: skip
+        return cls(
+            key, key.key_id, key.business, key.holder, accounts,
+            {one.account_number: one for one in reversed(accounts)}, frozenset(key.rights), dict(key.daily_max_minor),
+            key.repeats, key.collects_from_own_accounts,
+        )  # fmt: skip
+
+
 @dataclass(frozen=True, slots=True)
 class _Proof:
-    key: Key
+    key: ApiKey
     end_ns: int
 
 
@@ -118,10 +154,10 @@ class Keys:
         self._store, self._time_ns = store, time_ns
         self.key_ring = KeyRing(store, pin_key)
         self._proofs: dict[tuple[str, str, str], _Proof] = {}
-        self._keys: dict[str, Key] = {}
+        self._keys: dict[str, ApiKey] = {}
         self._versions = (-1, -1)  # Both caches are valid until a key, a business account or an account handle changes.
 
-    def check(self, credential: Credential) -> Key | None:
+    def check(self, credential: Credential) -> ApiKey | None:
         """Return the key that the credential authenticates, or None if it is wrong, expired or revoked."""
         self._forget_if_stale()
         shown = (credential.key_id, credential.secret, credential.token)
@@ -133,16 +169,16 @@ class Keys:
             self._proofs[shown] = proof
         return proof.key if self._time_ns() < proof.end_ns else None
 
-    def find(self, key_id: str) -> Key | None:
+    def find(self, key_id: str) -> ApiKey | None:
         """Return the key with this ID, or None if it does not exist or is revoked."""
         self._forget_if_stale()
         key = self._keys.get(key_id)
         if key is None:
             record = self.record(key_id)
-            if record is None:
+            if record is None or record.value.withdrawn:
                 return None
-            key = self._keys[key_id] = self.described(record)
-        return None if key.withdrawn else key
+            key = self._keys[key_id] = ApiKey.of(self.described(record))
+        return key
 
     def business_of(self, account_number: int) -> str:
         """Return the name of the business that owns the account, or "" if no business does."""

@@ -6,12 +6,12 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from kibubu.business.v1.common_pb2 import REASON_FORBIDDEN, REASON_RATE_LIMITED
-from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE, Key
+from kibubu.business.v1.keys_pb2 import RIGHT_APPROVE
 from kibubu.business.v1.operations_pb2 import DECISION_APPROVE, DECISION_CANCEL, WAIT_APPROVAL, Decision, Operation
 
 from node.ledger.columns import Column
 from node.ledger.tiers import NS
-from node.service.api_keys.keys import Keys
+from node.service.api_keys.keys import ApiKey, Keys
 from node.service.approvals import maker_checker
 from node.service.approvals.maker_checker import ApprovalRequest, Objection, Policy, State, id_in, objections
 from node.service.approvals.summaries import account_text, money_text
@@ -77,9 +77,9 @@ def _summary_of(store: LedgerStore, operation: Operation) -> str:
     return f"{operation.business}: pay {money} from {account_text(store, operation.account_number)}{to}{rows}"
 
 
-def is_needed(key: Key, operation: Operation) -> bool:
+def is_needed(key: ApiKey, operation: Operation) -> bool:
     account, spending = own_account(key, operation.account_number), operation.spending
-    if account is None or spending.is_of_customer or not account.HasField("approval_above_minor"):
+    if account is None or spending.is_of_customer or account.approval_above_minor is None:
         return False
     return spending.amount_minor > account.approval_above_minor
 
@@ -109,7 +109,9 @@ def _ids(body: bytes) -> list[bytes]:
     return [body[at : at + ID_BYTES] for at in range(0, len(body), ID_BYTES)]
 
 
-def check_person(keys: Keys, operation: Operation, decision: Decision.ValueType, person: str, key: Key | None) -> None:
+def check_person(
+    keys: Keys, operation: Operation, decision: Decision.ValueType, person: str, key: ApiKey | None
+) -> None:
     """Raise RefusedError unless the person may decide. Operators have no key.
 
     The key that made the request never counts as a second approver, even if it has a new holder.
@@ -135,7 +137,7 @@ def check_person(keys: Keys, operation: Operation, decision: Decision.ValueType,
         raise RefusedError(REASON_FORBIDDEN, CREDENTIAL, sentence)
 
 
-def _share_a_holder(keys: Keys, operation: Operation, key: Key) -> bool:
+def _share_a_holder(keys: Keys, operation: Operation, key: ApiKey) -> bool:
     """Return whether one of the business's people has seen the secrets of both keys.
 
     Operators do not count, because they often create both keys. The maker's name counts, because a person who is

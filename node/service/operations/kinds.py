@@ -10,11 +10,11 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol
 
-from kibubu.business.v1.keys_pb2 import Key
 from kibubu.business.v1.operations_pb2 import BatchSlice, Operation, Pay
 from msgspec import Struct
 
 from node.ledger.statuses import PaymentStatus
+from node.service.api_keys.keys import ApiKey
 from node.service.operations.stored import Draft
 
 
@@ -34,10 +34,10 @@ class OrderKind(ABC):
     RefusedError, which rolls back their writes.
     """
 
-    prepare: Callable[[Key, Operation], Awaitable[None]] | None = None
+    prepare: Callable[[ApiKey, Operation], Awaitable[None]] | None = None
     """An optional asynchronous step before `begin`. It may rewrite or refuse the order, and must be idempotent."""
 
-    store_slice: Callable[[Key, Operation, BatchSlice], Awaitable[None]]
+    store_slice: Callable[[ApiKey, Operation, BatchSlice], Awaitable[None]]
     """Only for batches: stores rows that are sent ahead of their order."""
 
     def read_ahead(self, draft: Draft, operations: Sequence[Operation]) -> None:
@@ -45,7 +45,7 @@ class OrderKind(ABC):
         return
 
     @abstractmethod
-    def begin(self, draft: Draft, key: Key, operation: Operation) -> Next | None:
+    def begin(self, draft: Draft, key: ApiKey, operation: Operation) -> Next | None:
         """Check the key's rights and the order, and set `account_number` and `spending`.
 
         Return None to advance at once.
@@ -74,10 +74,10 @@ class OrderKind(ABC):
 class Consents(Protocol):
     """The interface to mandates, links and one-time codes, which a customer has approved in advance with the PIN."""
 
-    def with_parties(self, draft: Draft, key: Key, pay: Pay) -> Pay:
+    def with_parties(self, draft: Draft, key: ApiKey, pay: Pay) -> Pay:
         """Return the order with the parties that its mandate or link implies. Raises RefusedError."""
 
-    def take(self, draft: Draft, key: Key, operation: Operation) -> int:
+    def take(self, draft: Draft, key: ApiKey, operation: Operation) -> int:
         """Count `order.pay` against its consent, store the consent's ID in the order, and return the payer's account.
 
         The transaction already has its payee, and its payer if the order names one. Raises RefusedError.

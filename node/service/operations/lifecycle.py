@@ -15,11 +15,11 @@ from itertools import groupby
 
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
-from kibubu.business.v1.keys_pb2 import Key
 from kibubu.business.v1.operations_pb2 import Operation
 
 from kibubu_client.country_clock import clock_of
 from node.ledger.tiers import NS
+from node.service.api_keys.keys import ApiKey
 from node.service.operations import approvals, parties, stored
 from node.service.operations.kinds import Next, OrderKind
 from node.service.operations.refusals import RefusedError
@@ -41,7 +41,7 @@ def _spending_key(operation: Operation) -> str:
     return f"{short_id}/{currency}/{clock_of(currency).day_number(operation.create_time_ns)}"
 
 
-def _count_spending(draft: Draft, key: Key, operation: Operation) -> None:
+def _count_spending(draft: Draft, key: ApiKey, operation: Operation) -> None:
     name, currency = _spending_key(operation), operation.spending.currency
     sum_minor = draft.read_or_empty(SPENDING, name) + operation.spending.amount_minor
     if currency in key.daily_max_minor and sum_minor > key.daily_max_minor[currency]:
@@ -82,7 +82,7 @@ class Lifecycle:
             for kind, of_kind in groupby(operations, self.kind_of):
                 kind.read_ahead(draft, [*of_kind])
 
-    def create(self, draft: OperationBatch, key: Key, operation: Operation, *, keeps_refusals: bool) -> None:
+    def create(self, draft: OperationBatch, key: ApiKey, operation: Operation, *, keeps_refusals: bool) -> None:
         """Create an operation.
 
         Raise RefusedError for refusals that are not stored, leaving the idempotency key unused.
@@ -108,7 +108,7 @@ class Lifecycle:
             draft.opened[operation_id] = None
             draft.steps[operation_id] = key.business, step
 
-    def _begin(self, draft: OperationBatch, key: Key, operation: Operation) -> Next:
+    def _begin(self, draft: OperationBatch, key: ApiKey, operation: Operation) -> Next:
         kind = self.kind_of(operation)
         step = kind.begin(draft, key, operation)
         spends = operation.HasField("spending")

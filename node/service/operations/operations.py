@@ -10,11 +10,11 @@ from functools import lru_cache, partial
 from typing import TypeVar
 
 from kibubu.business.v1 import common_pb2 as common
-from kibubu.business.v1.keys_pb2 import RIGHT_READ, Key
+from kibubu.business.v1.keys_pb2 import RIGHT_READ
 from kibubu.business.v1.operations_pb2 import Answer, DecideOperationRequest, Decision, Operation, Submission
 
 from kibubu_shared.process.key_formats import KEYS_MAX, fingerprint_of
-from node.service.api_keys.keys import Keys
+from node.service.api_keys.keys import ApiKey, Keys
 from node.service.operations import approvals, parties, stored
 from node.service.operations import operation_limits as limits
 from node.service.operations.kinds import OrderKind
@@ -68,7 +68,7 @@ class Operations:
             raise result
         return result
 
-    def show(self, operation: Operation, key: Key | None = None) -> Operation:
+    def show(self, operation: Operation, key: ApiKey | None = None) -> Operation:
         """Prepare a stored operation for its business, removing internal fields and whatever the key may not see."""
         add_names(self._view, operation).ClearField("content_hash")
         if operation.has_details or operation.registration_id:
@@ -84,7 +84,7 @@ class Operations:
     async def submit_all(self, submissions: Sequence[Submission]) -> list[Answer]:
         if self._ids.needs_secret():
             await self.write(self._ids.make_secret)
-        changes: list[Callable[[OperationBatch], tuple[Key, Answer]]] = []
+        changes: list[Callable[[OperationBatch], tuple[ApiKey, Answer]]] = []
         is_keyed, unread = self._ids.secret() is not None, list[Operation]()
         for submission in submissions:
             try:
@@ -101,7 +101,9 @@ class Operations:
                 changes.append(partial(_refuse, error))
         return [self._answer(result) for result in await self.writer.write_all(changes)]
 
-    async def _store_slice(self, key: Key, submission: Submission) -> Callable[[OperationBatch], tuple[Key, Answer]]:
+    async def _store_slice(
+        self, key: ApiKey, submission: Submission
+    ) -> Callable[[OperationBatch], tuple[ApiKey, Answer]]:
         if not submission.is_content_whole or submission.HasField("order"):
             raise RefusedError(common.REASON_INVALID, "batch_slice", "needs is_content_whole and no order")
         whole = Submission()
@@ -112,7 +114,7 @@ class Operations:
             await self.kinds["submit_batch"].store_slice(key, new, submission.batch_slice)
         return lambda _: (key, Answer())
 
-    def _new(self, key: Key, submission: Submission) -> Answer:
+    def _new(self, key: ApiKey, submission: Submission) -> Answer:
         for name, length_max in _LENGTHS_MAX:
             if len(getattr(submission, name)) > length_max:
                 raise RefusedError(common.REASON_TOO_LARGE, name, f"its length must be at most {length_max}")
@@ -148,7 +150,9 @@ class Operations:
             new.order.pay.expire_s = submission.expire_s
         return answer
 
-    async def _prepare(self, prepare: Callable[[Key, Operation], Awaitable[None]], key: Key, new: Operation) -> None:
+    async def _prepare(
+        self, prepare: Callable[[ApiKey, Operation], Awaitable[None]], key: ApiKey, new: Operation
+    ) -> None:
         """Run the kind's `prepare` step.
 
         A refusal replaces the order, so that the usual rules decide if it is stored.
@@ -160,9 +164,9 @@ class Operations:
                 new.order.refused.CopyFrom(error.refusal)
 
     def _submit(
-        self, key: Key, answer: Answer, submission: Submission, is_keyed: bool, unread: list[Operation],
+        self, key: ApiKey, answer: Answer, submission: Submission, is_keyed: bool, unread: list[Operation],
         draft: OperationBatch,
-    ) -> tuple[Key, Answer]:  # fmt: skip
+    ) -> tuple[ApiKey, Answer]:  # fmt: skip
         if len(unread) > 1:  # The first submission of a call reads for all.
             self._lifecycle.read_ahead(draft, unread)
             unread.clear()
@@ -195,13 +199,13 @@ class Operations:
 
     def _decide(
         self, request: DecideOperationRequest, operator: str, draft: OperationBatch
-    ) -> tuple[Key | None, Answer]:
+    ) -> tuple[ApiKey | None, Answer]:
         key = None if operator else parties.key_of(self._keys, request.credential)
         person = operator if key is None else key.holder
         return key, self.decide_in(draft, request.operation_id, request.decision, person, key)
 
     def decide_in(
-        self, draft: OperationBatch, operation_id: bytes, decision: Decision.ValueType, person: str, key: Key | None
+        self, draft: OperationBatch, operation_id: bytes, decision: Decision.ValueType, person: str, key: ApiKey | None
     ) -> Answer:
         if not decision or decision not in Decision.values():
             raise RefusedError(common.REASON_INVALID, "decision", "must be approve, reject or cancel")
@@ -222,7 +226,7 @@ class Operations:
         )
         return Answer(refusal=error.refusal)  # Raising the error would roll back the advance.
 
-    def _answer(self, result: tuple[Key | None, Answer] | Exception) -> Answer:
+    def _answer(self, result: tuple[ApiKey | None, Answer] | Exception) -> Answer:
         if isinstance(result, Exception):
             return Answer(refusal=result.refusal if isinstance(result, RefusedError) else _FAULT)
         key, answer = result
@@ -231,7 +235,7 @@ class Operations:
         return answer
 
 
-def _refuse(error: RefusedError, _: OperationBatch) -> tuple[Key, Answer]:
+def _refuse(error: RefusedError, _: OperationBatch) -> tuple[ApiKey, Answer]:
     raise error
 
 

@@ -14,7 +14,7 @@ from kibubu.business.v1.common_pb2 import (
     Credential,
     Party,
 )
-from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ, RIGHT_REVERSE, Key, KeyAccount, Right
+from kibubu.business.v1.keys_pb2 import RIGHT_COLLECT, RIGHT_PAY_OUT, RIGHT_READ, RIGHT_REVERSE, Right
 from kibubu.business.v1.operations_pb2 import Operation
 
 from kibubu_client.currencies import BY_NUMBER, CURRENCIES
@@ -22,7 +22,7 @@ from kibubu_client.phones import normalised
 from node.ledger.columns import Column
 from node.ledger.statuses import PaymentKind
 from node.payments.kinds import BUSINESS_KEYS
-from node.service.api_keys.keys import Keys
+from node.service.api_keys.keys import ApiKey, Keys, OwnAccount
 from node.service.operations.operation_limits import NUMBER_CHARACTERS_MAX
 from node.service.operations.refusals import RefusedError
 from node.service.payments.parties import OutsideParty
@@ -37,27 +37,24 @@ _SHOWN = (*BUSINESS_KEYS, "msisdn", "walletid")
 _HANDLES = {"short_code": BUSINESS_KEYS, **{kind: (kind,) for kind in _SHOWN}}
 
 
-def key_of(keys: Keys, credential: Credential) -> Key:
+def key_of(keys: Keys, credential: Credential) -> ApiKey:
     key = keys.check(credential)
     if key is None:
         raise RefusedError(REASON_UNAUTHENTICATED, CREDENTIAL, "is wrong or expired, or its API key has been revoked")
     return key
 
 
-def require(key: Key, right: Right.ValueType, *instead: Right.ValueType) -> None:
+def require(key: ApiKey, right: Right.ValueType, *instead: Right.ValueType) -> None:
     """Raise RefusedError unless the key has at least one of these rights."""
-    if right not in key.rights and not any(other in key.rights for other in instead):
+    if right not in key.rights and key.rights.isdisjoint(instead):
         names = (Right.Name(one).removeprefix("RIGHT_").lower().replace("_", " ") for one in (right, *instead))
         raise RefusedError(
             REASON_FORBIDDEN, CREDENTIAL, f"this API key does not have the right to {' or '.join(names)}"
         )
 
 
-def own_account(key: Key, account_number: int) -> KeyAccount | None:
-    for account in key.accounts[:]:  # Slicing a protobuf list is much faster than iterating over it.
-        if account.account_number == account_number:
-            return account
-    return None
+def own_account(key: ApiKey, account_number: int) -> OwnAccount | None:
+    return key.by_account_number.get(account_number)
 
 
 def is_still_allowed(keys: Keys, operation: Operation) -> bool:
@@ -79,18 +76,18 @@ def require_still_allowed(keys: Keys, operation: Operation) -> None:
         )
 
 
-def concerns(key: Key, operation: Operation) -> bool:
+def concerns(key: ApiKey, operation: Operation) -> bool:
     if operation.business != key.business:
         return False
     number = operation.account_number
     return operation.key_id == key.key_id or not number or own_account(key, number) is not None
 
 
-def named_account(key: Key, party: Party, currency: str) -> KeyAccount | None:
+def named_account(key: ApiKey, party: Party, currency: str) -> OwnAccount | None:
     """Return the first of the key's accounts that matches the party. An empty kind, number or currency matches any."""
     kind, number = party.kind, party.number
     if kind != "msisdn":
-        for own in key.accounts[:]:
+        for own in key.accounts:
             if number in ("", own.number) and kind in ("", "short_code", own.kind) and currency in ("", own.currency):
                 return own
     return None
@@ -98,18 +95,27 @@ def named_account(key: Key, party: Party, currency: str) -> KeyAccount | None:
 
 def read_phones(view: LedgerView, named: Iterable[tuple[Party, str]]) -> list[int]:
     """Return the accounts of the phone numbers among these parties and currencies, and cache what `find` reads."""
-    phones = [(currency, one.number) for one, currency in named if one.kind == "msisdn" and currency in CURRENCIES]
-    found = [view.parties.customer(*one) for one in phones if len(one[1]) <= NUMBER_CHARACTERS_MAX]
+    found = [
+        view.parties.account(CURRENCIES[currency].number, "msisdn", normalised(number, currency))
+        for one, currency in named
+        if one.kind == "msisdn" and currency in CURRENCIES and len(number := one.number) <= NUMBER_CHARACTERS_MAX
+    ]
     accounts = [one for one in found if view.store.account_kind(one)]
     for account in accounts:
         view.parties.name_of(account)
     return accounts
 
 
-def find(view: LedgerView, key: Key, party: Party, currency: str) -> Party:
+def find(view: LedgerView, key: ApiKey, party: Party, currency: str) -> Party:
     """Resolve a party, adding its name and account number. The account number is 0 if there is no such account."""
+    fill(found := Party(), view, key, party, currency)
+    return found
+
+
+def fill(found: Party, view: LedgerView, key: ApiKey, party: Party, currency: str) -> int:
+    """Write the result of `find` into an empty party, which saves copying it. Return the account number."""
     kind, number, account = party.kind, party.number, 0
-    if (own := named_account(key, party, currency)) is not None:
+    if kind != "msisdn" and (own := named_account(key, party, currency)) is not None:
         kind, number, account = own.kind, own.number, own.account_number
     elif currency in CURRENCIES and len(number) <= NUMBER_CHARACTERS_MAX:
         number = (normalised(number, currency) or number) if kind == "msisdn" else number
@@ -119,11 +125,12 @@ def find(view: LedgerView, key: Key, party: Party, currency: str) -> Party:
                 break
     if party.also and not agree(view, key, party, currency, account):
         account = 0
-    most = NUMBER_CHARACTERS_MAX
-    return Party(kind=kind[:most], number=number[:most], name=view.parties.name_of(account), account_number=account)
+    found.kind, found.number = kind[:NUMBER_CHARACTERS_MAX], number[:NUMBER_CHARACTERS_MAX]
+    found.name, found.account_number = view.parties.name_of(account), account
+    return account
 
 
-def agree(view: LedgerView, key: Key, party: Party, currency: str, account: int) -> bool:
+def agree(view: LedgerView, key: ApiKey, party: Party, currency: str, account: int) -> bool:
     """Return whether all of the party's additional identifiers refer to this account."""
     return all(find(view, key, other, currency).account_number == account for other in party.also)
 
@@ -149,7 +156,7 @@ def outside_sender(name: str, number: str, institution_name: str) -> Party:
     return Party(kind=SENDER, number=number, name=name, institution_name=institution_name)
 
 
-def shown_to(key: Key, consent: Consent) -> Consent:
+def shown_to(key: ApiKey, consent: Consent) -> Consent:
     """Remove the one-time code unless the key may collect, because the code can be redeemed for cash at any agent."""
     if RIGHT_COLLECT not in key.rights:
         consent.code = ""
@@ -159,14 +166,14 @@ def shown_to(key: Key, consent: Consent) -> Consent:
 class Delegation(NamedTuple):
     """A way in which a customer lets a business name or read the customer's account."""
 
-    account_of: Callable[[LedgerView, Key, Party, str], Party | None]  # for a party of the kind BY_CONSENT
-    allows_reading: Callable[[LedgerView, Key, int], bool]
+    account_of: Callable[[LedgerView, ApiKey, Party, str], Party | None]  # for a party of the kind BY_CONSENT
+    allows_reading: Callable[[LedgerView, ApiKey, int], bool]
 
 
 DELEGATIONS: list[Delegation] = []  # filled by products
 
 
-def find_account(view: LedgerView, key: Key, party: Party, currency: str = "") -> Party | None:
+def find_account(view: LedgerView, key: ApiKey, party: Party, currency: str = "") -> Party | None:
     if party.kind == BY_CONSENT:
         return next(filter(None, (one.account_of(view, key, party, currency) for one in DELEGATIONS)), None)
     if (own := named_account(key, party, currency)) is not None:
@@ -178,7 +185,7 @@ def find_account(view: LedgerView, key: Key, party: Party, currency: str = "") -
     return None
 
 
-def _currencies(view: LedgerView, key: Key, party: Party) -> list[str]:
+def _currencies(view: LedgerView, key: ApiKey, party: Party) -> list[str]:
     """Return the currencies in which to look for the party: the key's own, then those of its country code.
 
     Only a phone number with a country code is looked up abroad, because 0772000001 is a different person there.
@@ -189,14 +196,14 @@ def _currencies(view: LedgerView, key: Key, party: Party) -> list[str]:
     return list(dict.fromkeys([*(own.currency for own in key.accounts), *fitting]))
 
 
-def require_account(view: LedgerView, key: Key, party: Party, currency: str = "", field: str = "account") -> Party:
+def require_account(view: LedgerView, key: ApiKey, party: Party, currency: str = "", field: str = "account") -> Party:
     found = find_account(view, key, party, currency)
     if found is None:
         raise RefusedError(REASON_NOT_FOUND, field, "there is no such account")
     return found
 
 
-def require_own_account(view: LedgerView, key: Key, party: Party, currency: str, field: str) -> Party:
+def require_own_account(view: LedgerView, key: ApiKey, party: Party, currency: str, field: str) -> Party:
     """Return one of the key's own accounts, identified by its short code. Raise RefusedError for any other account."""
     number = (find_account(view, key, party, currency) or Party()).account_number
     account = own_account(key, number)
@@ -209,12 +216,12 @@ def currency_of(view: LedgerView, account: int) -> str:
     return BY_NUMBER[int(view.store.columns[account, Column.LEDGER])].letters
 
 
-def may_read(view: LedgerView, key: Key, account: int) -> bool:
+def may_read(view: LedgerView, key: ApiKey, account: int) -> bool:
     is_own = own_account(key, account) is not None
     return RIGHT_READ in key.rights and (is_own or any(one.allows_reading(view, key, account) for one in DELEGATIONS))
 
 
-def require_reading(view: LedgerView, key: Key, account: int) -> None:
+def require_reading(view: LedgerView, key: ApiKey, account: int) -> None:
     require(key, RIGHT_READ)
     if not may_read(view, key, account):
         raise RefusedError(

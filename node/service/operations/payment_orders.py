@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import dataclasses
 import unicodedata
+from collections.abc import Callable
 from datetime import date
 
 from kibubu.business.v1.common_pb2 import REASON_INVALID
@@ -18,7 +19,6 @@ from kibubu.payments.v1.payments_pb2 import PaymentKind as KindNumber
 from msgspec.structs import replace
 
 from kibubu_client.currencies import CURRENCIES
-from node.ledger.columns import Column
 from node.ledger.statuses import PaymentKind, PaymentStatus
 from node.payments.kinds import KINDS, terms_for_payee
 from node.payments.plan import content_hash
@@ -32,7 +32,6 @@ from node.service.payments.stages.validation import refusal_of_parties
 from node.service.payments.view import LedgerView
 
 _YEARS = range(1970, 2200)  # Times in these years fit into 64 bits.
-_FLAGS = int(Column.FLAGS)
 
 
 def content_hash_of(operation: Operation) -> int:
@@ -146,16 +145,15 @@ def with_plain_spaces(text: str) -> str:
     return "".join(" " if unicodedata.category(character) == "Zs" else character for character in text)
 
 
-def check_possible(view: LedgerView, transaction: Transaction, now_ns: int) -> None:
+def check_possible(view: LedgerView, transaction: Transaction, now_ns: int, flags_of: Callable[[int], int]) -> None:
     """Raise RefusedError if the payment could never succeed, so that nobody is asked to approve it."""
-    payer, payee = transaction.payer.account_number, transaction.payee.account_number
-    terms, columns = terms_for_payee(transaction.kind, transaction.payee.kind), view.store.columns
+    payer, payee = transaction.payer.account_number, (named := transaction.payee).account_number
+    terms = terms_for_payee(transaction.kind, named.kind)
     if payer == payee:
         raise refused_by(PaymentStatus.PAYER_IS_PAYEE)
-    if terms.payer_kinds and view.parties.kind_of(payer) not in terms.payer_kinds:
+    if terms.payer_kinds and view.store.account_kind(payer) not in terms.payer_kinds:
         raise refused_by(terms.not_of_payer_kind)
-    of_payee = [columns.item(payee, _FLAGS), view.store.account_kind(payee)]
-    if status := refusal_of_parties(view, terms, columns.item(payer, _FLAGS), of_payee):
+    if status := refusal_of_parties(view, terms, flags_of(payer), [flags_of(payee), view.store.account_kind(payee)]):
         raise refused_by(status)
     kind = terms.priced_as or terms.kind
     tariff = view.tariffs.in_force(view.tariffs.ledger_of(transaction.currency), now_ns)

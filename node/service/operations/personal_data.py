@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from operator import attrgetter
 
-from kibubu.business.v1.accounts_pb2 import BatchRow, Bill, Consent, StoredBatchPart, StoredBill, StoredConsent
+from kibubu.business.v1.accounts_pb2 import Account, BatchRow, Bill, Consent, StoredBatchPart, StoredBill, StoredConsent
 from kibubu.business.v1.callbacks_pb2 import Delivery, Event
 from kibubu.business.v1.common_pb2 import Party
 from kibubu.business.v1.operations_pb2 import Operation, PersonalContext
@@ -41,16 +41,22 @@ def is_looked_up(store: LedgerStore, account: int) -> bool:
 
 def remove_names[N: Named](store: LedgerStore, record: N) -> N:
     """Remove the customers' names from a record, and return it."""
-    for party in _parties(record):
-        if party.name and is_looked_up(store, party.account_number):
-            party.name = ""
-    if isinstance(record, Operation) and _shows_customer(store, record):
-        record.account.name = ""
+    for holder, _ in _customers(store, record):
+        holder.name = ""
     return record
 
 
-def _shows_customer(store: LedgerStore, operation: Operation) -> bool:
-    return operation.HasField("account") and is_looked_up(store, operation.account.party.account_number)
+def _customers(store: LedgerStore, record: Named) -> list[tuple[Party | Account, int]]:
+    """Return the parts of a record whose names are looked up, each with its customer's account number."""
+    if store.rules < SAFEGUARDS:
+        return []
+    found: list[tuple[Party | Account, int]] = [
+        (one, number) for one in _parties(record) if store.account_kind(number := one.account_number) == _CUSTOMER
+    ]
+    if isinstance(record, Operation) and record.HasField("account"):
+        number = record.account.party.account_number
+        found += [(record.account, number)] if is_looked_up(store, number) else []
+    return found
 
 
 def current_name(view: LedgerView, party: Party) -> str:
@@ -60,16 +66,13 @@ def current_name(view: LedgerView, party: Party) -> str:
 
 def add_names[N: Named](view: LedgerView, record: N) -> N:
     """Put the customers' current names into a record, and return it. They replace any that were stored."""
-    for party in _parties(record):
-        if (account := party.account_number) and is_looked_up(view.store, account):
-            party.name = view.parties.name_of(account)
-    if isinstance(record, Operation) and _shows_customer(view.store, record):
-        record.account.name = record.account.party.name
+    for holder, account in _customers(view.store, record):
+        holder.name = view.parties.name_of(account)
     return record
 
 
 def customers_in(store: LedgerStore, operation: Operation) -> list[int]:
-    return [number for one in _parties(operation) if (number := one.account_number) and is_looked_up(store, number)]
+    return [number for holder, number in _customers(store, operation) if isinstance(holder, Party)]
 
 
 def remove_payer_name(store: LedgerStore, delivery: Delivery) -> None:

@@ -13,7 +13,7 @@ from kibubu.business.v1.operations_pb2 import Transaction
 from msgspec import Struct
 
 from node.ledger.layout import LINKED, O_CREDIT_AVAILABLE, O_DEBIT_AVAILABLE, O_STATUS
-from node.ledger.records import OFFSET_BITS, reference_of
+from node.ledger.records import OFFSET_BITS, Records, reference_of
 from node.ledger.statuses import TransferCode
 from node.payments.kinds import terms_of
 from node.payments.prices import TAX_MARK
@@ -37,8 +37,23 @@ class Posted(Struct, frozen=True, gc=False):
     payment_id: int
     reference: int  # the payment's place in the log
     content_hash: int
-    result: Transaction  # the fields that the payment adds to its operation
     available_minor: dict[int, int]  # after the payment, by account
+    receipt: bytes
+    time_ns: int
+    amount_minor: int
+    fee_minor: int
+    payee_fee_minor: int
+    taxed_legs: Records | None  # None if the payment has no named tax
+
+    def add_to(self, result: Transaction) -> None:
+        """Set the fields that the payment adds to its operation."""
+        result.payment_id, result.receipt = self.payment_id.to_bytes(16), self.receipt.decode()
+        result.pay_time_ns, result.amount_minor = self.time_ns, self.amount_minor
+        result.fee_minor, result.payee_fee_minor = self.fee_minor, self.payee_fee_minor
+        result.ClearField("taxes")
+        result.ClearField("payee_taxes")
+        if self.taxed_legs is not None:
+            add_paid_taxes(result, self.taxed_legs)
 
 
 def posted_payments(store: LedgerStore, operation_ids: Sequence[bytes]) -> dict[bytes, Posted]:
@@ -68,10 +83,9 @@ def _posted_in(store: LedgerStore, by_leg: dict[int, bytes], opened: OpenBatch) 
             charges_minor += leg_minor if code in _CHARGES else 0
             has_taxes |= mark == TAX_MARK
         if is_plain:
-            result, payment_id = Transaction(), high << 64 | low
-            result.payment_id, result.receipt = payment_id.to_bytes(16), receipt.decode()
-            result.pay_time_ns, result.amount_minor, result.fee_minor = batch.timestamp_ns, amount_minor, fee_minor
-            result.payee_fee_minor = charges_minor - excise_minor if kind in WITH_PAYEE_FEE else 0
-            if has_taxes:
-                add_paid_taxes(result, transfers[first : first + count])
-            yield Posted(by_leg[start + first], payment_id, start + offset, hashed, result, available_minor)
+            yield Posted(
+                by_leg[start + first], high << 64 | low, start + offset, hashed, available_minor, receipt,
+                batch.timestamp_ns, amount_minor, fee_minor,
+                charges_minor - excise_minor if kind in WITH_PAYEE_FEE else 0,
+                transfers[first : first + count].copy() if has_taxes else None,
+            )  # fmt: skip

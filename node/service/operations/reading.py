@@ -16,7 +16,7 @@ from node.ledger import layout
 from node.ledger.records import answered_id, asked_id
 from node.ledger.statuses import PaymentStatus
 from node.payments.receipts import parse_receipt
-from node.service.api_keys.keys import BUSINESS_FORM
+from node.service.api_keys.keys import BUSINESS_FORM, ApiKey
 from node.service.operations import approvals, parties, stored
 from node.service.operations.operation_limits import OPERATIONS_PAGE_DEFAULT, OPERATIONS_PAGE_MAX
 from node.service.operations.parties import outside_payee, outside_sender, party_of
@@ -129,7 +129,7 @@ class OperationReader:
         self._view, self._store = view, view.store
         self._transactions, self._ids = Transactions(view), OperationIds(view.store)
 
-    def get(self, key: Key, lookup: pb.Lookup) -> pb.Operation:
+    def get(self, key: ApiKey, lookup: pb.Lookup) -> pb.Operation:
         operation = self.find(key, lookup)
         if operation is None:
             raise RefusedError(
@@ -144,7 +144,7 @@ class OperationReader:
             operation.transaction.returned_minor = sum(map(self._view.history.returned_minor, ids))
         return operation
 
-    def find(self, key: Key, lookup: pb.Lookup) -> pb.Operation | None:
+    def find(self, key: ApiKey, lookup: pb.Lookup) -> pb.Operation | None:
         """Return the operation if it concerns the key's accounts, otherwise None. The key's rights are not checked."""
         if lookup.receipt:
             return self._by_receipt(key, lookup.receipt)
@@ -152,7 +152,7 @@ class OperationReader:
         operation = stored.read(self._store, operation_id)
         return operation if operation is not None and parties.concerns(key, operation) else None
 
-    def _by_receipt(self, key: Key, receipt: str) -> pb.Operation | None:
+    def _by_receipt(self, key: ApiKey, receipt: str) -> pb.Operation | None:
         payment = self._transactions.by_receipt(receipt)
         if payment is None:
             return None
@@ -166,7 +166,7 @@ class OperationReader:
                 return operation
         return None
 
-    async def page(self, key: Key | None, request: pb.ListOperationsRequest) -> tuple[list[pb.Operation], int]:
+    async def page(self, key: ApiKey | None, request: pb.ListOperationsRequest) -> tuple[list[pb.Operation], int]:
         """Return a page of operations, newest first, and their total count. An operator passes no key."""
         if request.count > OPERATIONS_PAGE_MAX:
             raise RefusedError(common.REASON_INVALID, "count", f"must be at most {OPERATIONS_PAGE_MAX}")
@@ -192,8 +192,8 @@ class OperationReader:
         waiting = await asyncio.to_thread(read_waiting)
         return waiting[offset : offset + count], len(waiting)
 
-    def _account(self, key: Key | None, request: pb.ListOperationsRequest) -> int:
-        found = parties.find(self._view, key or Key(), request.account, request.currency).account_number
+    def _account(self, key: ApiKey | None, request: pb.ListOperationsRequest) -> int:
+        found = parties.find(self._view, key or ApiKey.of(Key()), request.account, request.currency).account_number
         if not found or (key is not None and parties.own_account(key, found) is None):
             raise RefusedError(common.REASON_NOT_FOUND, "account", "the business has no such account")
         return found

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from kibubu.business.v1 import accounts_pb2 as pb
 from kibubu.business.v1.common_pb2 import REASON_INVALID, REASON_NOT_FOUND, Party
-from kibubu.business.v1.keys_pb2 import RIGHT_READ, Key
+from kibubu.business.v1.keys_pb2 import RIGHT_READ
 from kibubu.ledger.v1.ledger_pb2 import LINE_STATE_CANCELLED, LINE_STATE_RESERVED, StatementLine
 from kibubu.payments.v1.payments_pb2 import PaymentKind
 
@@ -22,6 +22,7 @@ from node.ledger import layout
 from node.ledger.columns import AccountKind
 from node.ledger.records import TransferFlag, reference_of
 from node.ledger.statuses import TransferCode
+from node.service.api_keys.keys import ApiKey
 from node.service.limits import WINDOW_DEFAULT, WINDOW_MAX, WINDOW_WALK_MAX
 from node.service.operations import paging, parties, stored
 from node.service.operations.reading import Transactions
@@ -43,7 +44,7 @@ class Line(NamedTuple):
 class Statement:
     """One account's statement, as shown to an API key that may read it."""
 
-    def __init__(self, view: LedgerView, key: Key, account: int) -> None:
+    def __init__(self, view: LedgerView, key: ApiKey, account: int) -> None:
         self._view, self._store, self._key, self._account = view, view.store, key, account
         self._currency = parties.currency_of(view, account)
         self._lines = Lines(view.store, Names(view.store, style_in_force(view.store)(), account), account, 0)
@@ -138,7 +139,7 @@ def _sides(move: Move) -> tuple[int, int]:
     return int(move.leg.record["debit_account"]), int(move.leg.record["credit_account"])
 
 
-async def list_entries(view: LedgerView, key: Key, request: pb.ListEntriesRequest) -> pb.ListEntriesResponse:
+async def list_entries(view: LedgerView, key: ApiKey, request: pb.ListEntriesRequest) -> pb.ListEntriesResponse:
     account = parties.require_account(view, key, request.account, request.currency).account_number
     parties.require_reading(view, key, account)
     statement = Statement(view, key, account)
@@ -153,7 +154,7 @@ async def list_entries(view: LedgerView, key: Key, request: pb.ListEntriesReques
 
 
 async def list_lines(
-    view: LedgerView, key: Key, request: pb.ListStatementLinesRequest
+    view: LedgerView, key: ApiKey, request: pb.ListStatementLinesRequest
 ) -> pb.ListStatementLinesResponse:
     parties.require(key, RIGHT_READ)
     account = parties.require_own_account(view, key, request.account, request.currency, "account").account_number
@@ -175,7 +176,7 @@ async def list_lines(
     return page
 
 
-async def get_entry(view: LedgerView, key: Key, request: pb.GetEntryRequest) -> pb.GetEntryResponse:
+async def get_entry(view: LedgerView, key: ApiKey, request: pb.GetEntryRequest) -> pb.GetEntryResponse:
     parties.require(key, RIGHT_READ)
     moves = _named(view, request.entry_id)
     accounts = dict.fromkeys(account for move in moves for account in _sides(move))

@@ -7,14 +7,15 @@ from __future__ import annotations
 
 import hashlib
 from bisect import bisect_left
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from copy import deepcopy
 from functools import cached_property
 
-from kibubu.business.v1.operations_pb2 import STATE_PENDING, Operation
+from kibubu.business.v1.operations_pb2 import STATE_PENDING, ListOperationsResponse, Operation
 from kibubu.business.v1.operations_pb2 import AccountOperationsPage as Page
 
+from node.ledger.columns import Column
 from node.ledger.ruleset import SAFEGUARDS
 from node.service import sources
 from node.service.operations.personal_data import DETAILS, Named, remove_names, take_details
@@ -28,6 +29,7 @@ OPERATION = RecordType(
     "operation", BYTES_KEY, versioned_proto(Operation), is_finished=lambda one: one.state != STATE_PENDING,
     is_joined=True,
 )  # fmt: skip
+_LISTED = b"\x12%c%c%c%b"  # an item of `ListOperationsResponse.operations`, with its length padded to three bytes
 ID_BYTES = 16
 AUTHOR = "api"
 ID_SECRET_KEY = "all"
@@ -56,6 +58,29 @@ def id_in(text: str) -> bytes:
 
 def read(store: LedgerStore, operation_id: bytes) -> Operation | None:
     return OPERATION.read(store, operation_id) if len(operation_id) == ID_BYTES else None
+
+
+def decode_all(bodies: Sequence[bytes]) -> Sequence[Operation]:
+    """Decode stored operations as one message, which takes a third of the time.
+
+    They share their memory, so one that is kept for long would keep all of them.
+    """
+    items = [_LISTED % (len(one) & 0x7F | 0x80, len(one) >> 7 & 0x7F | 0x80, len(one) >> 14, one) for one in bodies]
+    operations = ListOperationsResponse.FromString(b"".join(items)).operations[:]
+    if any(one.format > OPERATION.codec.format_version for one in operations):
+        return [*map(OPERATION.decode, bodies)]  # This raises the error.
+    return operations
+
+
+def read_all(store: LedgerStore, operation_ids: Sequence[bytes]) -> dict[bytes, Operation]:
+    """Return those operations that exist, by ID. They share their memory, as in `decode_all`."""
+    valid = [one for one in operation_ids if len(one) == ID_BYTES]
+    return _by_id(valid, store.document_bodies(OPERATION.name, [*map(OPERATION.key, valid)]))
+
+
+def _by_id(operation_ids: Iterable[bytes], bodies: Iterable[bytes | None]) -> dict[bytes, Operation]:
+    found = {one: body for one, body in zip(operation_ids, bodies, strict=True) if body is not None}
+    return dict(zip(found, decode_all([*found.values()]), strict=True))
 
 
 def is_final(operation: Operation) -> bool:
@@ -87,6 +112,7 @@ class Draft(Transaction):
         super().__init__(store, now_ns, AUTHOR)
         self._claims, self._claimed = claims if claims is not None else set(), set[int]()
         self.woken: Sequence[bytes] = ()  # the operations that the batch is about to advance
+        self._flags: dict[int, int] = {}  # by account
 
     @cached_property
     def payments(self) -> dict[bytes, Posted]:
@@ -94,6 +120,22 @@ class Draft(Transaction):
         with suppress(Exception):  # Each operation then reads its own payment, so the error fails only one.
             return posted_payments(self._store, self.woken)
         return {}
+
+    def paid_operations(self) -> dict[bytes, Operation]:
+        """Return the operations of `payments`, read together. They are about to end, so none is kept for long."""
+        with suppress(Exception):  # as in `payments`
+            return _by_id(self.payments, [self.body(OPERATION, one) for one in self.payments])
+        return {}
+
+    def read_flags_ahead(self, accounts: Sequence[int]) -> None:
+        if accounts:
+            self._flags.update(zip(accounts, self._store.columns[accounts, Column.FLAGS].tolist(), strict=True))
+
+    def flags_of(self, account: int) -> int:
+        """Return an account's flags as this batch first read them."""
+        if account not in self._flags:
+            self._flags[account] = self._store.columns.item(account, Column.FLAGS)
+        return self._flags[account]
 
     def operation(self, operation_id: bytes) -> Operation | None:
         return self.read(OPERATION, operation_id) if len(operation_id) == ID_BYTES else None

@@ -267,6 +267,7 @@ class OperationWriter(Writer[OperationBatch]):
 
     def _advance_due(self, draft: OperationBatch) -> None:
         draft.woken = [one for one in islice(self.schedule.woken, ROUND_CHANGES_MAX) if one in self._open]
+        paid = draft.paid_operations() if draft.woken else {}
         for _ in range(ROUND_CHANGES_MAX):
             if (
                 draft.size_bytes >= ROUND_BYTES_MAX // 2
@@ -277,7 +278,7 @@ class OperationWriter(Writer[OperationBatch]):
                 continue
             savepoint = draft.savepoint()
             try:
-                operation = draft.operation(operation_id)
+                operation = paid.pop(operation_id, None) or draft.operation(operation_id)
                 if operation is not None and not stored.is_final(operation):
                     self._lifecycle.advance(draft, operation)
             except Exception as error:  # One faulty operation must not block the others.

@@ -61,6 +61,10 @@ class Transaction:
         body = self._current((record_type.name, record_type.key(key)))[1]
         return record_type.codec.empty() if body is None else record_type.decode(body)
 
+    def body[K, V](self, record_type: RecordType[K, V], key: K) -> bytes | None:
+        """Do `read` without decoding the record."""
+        return self._current((record_type.name, record_type.key(key)))[1]
+
     def version[K, V](self, record_type: RecordType[K, V], key: K) -> int:
         """Return the record's version including this transaction's writes, or 0 if it does not exist."""
         return self._current((record_type.name, record_type.key(key)))[0]

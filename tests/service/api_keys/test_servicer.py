@@ -176,7 +176,7 @@ async def test_a_new_key_works_once_another_operator_has_approved(office: Office
         await office.decide(proposal_id, "Amina")
     assert not office.proves(secret=NEW_SECRET)
     await office.decide(proposal_id, "baraka")
-    assert office.keys.check(Credential(secret=NEW_SECRET)).author == "amina and baraka"
+    assert office.keys.check(Credential(secret=NEW_SECRET)).message.author == "amina and baraka"
     await office.decide((await office.put(holder="Amina")).proposal_id, "baraka", approve=False)
     with pytest.raises(grpc.aio.AioRpcError, match="baraka has already decided"):
         await office.put(holder="Amina")

@@ -85,7 +85,7 @@ async def test_an_operator_who_has_seen_a_secret_of_the_key_is_no_second_person(
         shop.leader.view.time_ns,
     )
     for rate, (name, secret) in enumerate((("juma", "a" * 16), ("wafula", ""), ("neema", "b" * 16)), 1):
-        request = PutKeyRequest(key=shop.business.keys.find(large.key_id), secret=secret)
+        request = PutKeyRequest(key=shop.business.keys.find(large.key_id).message, secret=secret)
         request.key.requests_per_s_max = rate
         await keys.PutKey(request, Context("operator", name))
     for name in ("juma", "neema"):

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from kibubu.business.v1.keys_pb2 import Key
 from kibubu.business.v1.operations_pb2 import Operation
 
 from node.ledger.ruleset import NEWEST
+from node.service.api_keys.keys import ApiKey
 from node.service.operations import stored
 from tests.service.operations.shop import Shop, ending, pay
 
@@ -37,7 +37,7 @@ async def test_a_request_that_overlaps_the_upgrade_is_paid_once(shop: Shop, monk
     order, kind = pay(shop.till, shop.friend), shop.business.operations.kinds["pay"]
     is_waiting, may_go_on = asyncio.Event(), asyncio.Event()
 
-    async def wait(key: Key, operation: Operation) -> None:
+    async def wait(key: ApiKey, operation: Operation) -> None:
         is_waiting.set()
         await may_go_on.wait()
 

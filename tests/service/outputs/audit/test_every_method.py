@@ -240,7 +240,7 @@ async def callbacks(bank: Watched) -> None:
         dispatch = bank.business.callbacks.dispatch()
         for _ in range(2):
             dispatch.poll()
-            dispatch.parcels(10, 10)
+            dispatch.claim(10, 10)
             await dispatch.writer.flush()
         await bank.write("SwitchAddressOn", "business/duka", credential=own, url=URL)
         await bank.write("ResendDeliveries", "business/duka", credential=own, number=1)

@@ -80,14 +80,14 @@ class Office:
 
     async def claim(self, room: int = 1_000, room_for_slow: int = 1_000) -> list[pb.Parcel]:
         await self.catch_up()
-        parcels = self.callbacks.dispatch().parcels(room, room_for_slow)
+        parcels = self.callbacks.dispatch().claim(room, room_for_slow).parcels[:]
         await self.catch_up()
         return parcels
 
     def claim_at_once(self, room: int = 1_000) -> list[pb.Parcel]:
         """Claim before the new deliveries are stored, as an edge usually does."""
         self.callbacks.dispatch().poll()
-        return self.callbacks.dispatch().parcels(room, room)
+        return self.callbacks.dispatch().claim(room, room).parcels[:]
 
     async def report(self, parcels: Sequence[pb.Parcel], status: int = 200, verdict: Any = None, **more: Any) -> None:
         request = pb.ReportAttemptsRequest()
