@@ -19,7 +19,7 @@ from kibubu.business.v1 import callbacks_pb2_grpc
 
 from node.ledger.statuses import PaymentKind, TransferCode
 from node.outputs.callbacks import limits, records
-from node.outputs.callbacks.deliveries import keep_beginning
+from node.outputs.callbacks.deliveries import set_last_attempt
 from node.outputs.callbacks.dispatch import CallbackContext, Dispatcher
 from node.outputs.callbacks.records import MERCHANTS, RETURNS, Registrations, incoming_between, signing_keys
 from node.service import sources
@@ -148,7 +148,7 @@ class Validations:
         else:
             delivery.state, outcome = pb.DELIVERY_STATE_FAILED, "no_verdict" if report.HasField("ticket") else "no_edge"
         delivery.attempts = 1
-        keep_beginning(delivery, report.attempt)
+        set_last_attempt(delivery, report.attempt)
         with suppress(NotAppliedError):  # A new leader accepts payments before it starts dispatching callbacks.
             self._dispatch().keep(business, delivery)
         self._shared.metrics.validations.labels(outcome).inc()

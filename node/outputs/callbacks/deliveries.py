@@ -46,7 +46,7 @@ def waits_for(delivery: pb.Delivery, turn: int) -> bool:
     return delivery.state == pb.DELIVERY_STATE_PENDING and delivery.turn == turn
 
 
-def keep_beginning(delivery: pb.Delivery, attempt: pb.Attempt) -> None:
+def set_last_attempt(delivery: pb.Delivery, attempt: pb.Attempt) -> None:
     """Make this the delivery's last attempt, with its texts cut to the lengths that are stored."""
     kept, text_max = delivery.last_attempt, limits.TEXT_KEPT_CHARACTERS_MAX
     kept.send_time_ns, kept.duration_ms, kept.status = attempt.send_time_ns, attempt.duration_ms, attempt.status
@@ -105,7 +105,7 @@ class DeliveryDraft(Transaction):
             self._end(outbox, delivery, pb.DELIVERY_STATE_SKIPPED)
         else:
             delivery.attempts += 1
-            keep_beginning(delivery, attempt)
+            set_last_attempt(delivery, attempt)
             self._end_or_retry(outbox, delivery, attempt)
 
     def _end_or_retry(self, outbox: Outbox, delivery: pb.Delivery, attempt: pb.Attempt) -> None:

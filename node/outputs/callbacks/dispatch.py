@@ -167,7 +167,7 @@ class Dispatcher:
             ticket = parcel.ticket
             ticket.business, ticket.number, ticket.turn = business, item.number, item.turn
             try:
-                self._fill(parcel.event, delivery.event, operation)
+                self._fill_event(parcel.event, delivery.event, operation)
             except ArchiveError as error:  # It is tried again when its lease ends.
                 self._job.set_aside(f"delivery {item.number} of {business}", error)
                 del parcels[-1]
@@ -176,7 +176,7 @@ class Dispatcher:
                 break
         return response
 
-    def _fill(self, event: pb.Event, stored: pb.Event, operation: Operation | None) -> None:
+    def _fill_event(self, event: pb.Event, stored: pb.Event, operation: Operation | None) -> None:
         event.MergeFrom(stored)
         if not event.HasField("operation"):
             add_payer_name(self._view, event)

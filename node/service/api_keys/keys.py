@@ -112,14 +112,14 @@ class OwnAccount(BoundAccount, frozen=True):
 
 
 class ApiKey(Struct, frozen=True):
-    """The facts of a valid API key. Each order reads them many times, which is slow in a protobuf message."""
+    """An API key's accounts, rights and limits. Each order reads them often, which is slow in a protobuf message."""
 
-    message: Key
+    message: Key  # the same key, for responses
     key_id: str
     business: str
     holder: str
     accounts: tuple[OwnAccount, ...]
-    by_account_number: Mapping[int, OwnAccount]
+    by_account_number: Mapping[int, OwnAccount]  # An account with two short codes has the first.
     rights: frozenset[Right.ValueType]
     daily_max_minor: Mapping[str, int]
     repeats: Repeats.ValueType
@@ -136,7 +136,7 @@ class ApiKey(Struct, frozen=True):
         )  # fmt: skip
         return cls(
             key, key.key_id, key.business, key.holder, accounts,
-            {one.account_number: one for one in reversed(accounts)}, frozenset(key.rights), dict(key.daily_max_minor),
+            {one.account_number: one for one in accounts[::-1]}, frozenset(key.rights), dict(key.daily_max_minor),
             key.repeats, key.collects_from_own_accounts,
         )  # fmt: skip
 
@@ -175,10 +175,10 @@ class Keys:
         key = self._keys.get(key_id)
         if key is None:
             record = self.record(key_id)
-            if record is None or record.value.withdrawn:
+            if record is None:
                 return None
             key = self._keys[key_id] = ApiKey.of(self.described(record))
-        return key
+        return None if key.message.withdrawn else key
 
     def business_of(self, account_number: int) -> str:
         """Return the name of the business that owns the account, or "" if no business does."""

@@ -115,7 +115,7 @@ def find(view: LedgerView, key: ApiKey, party: Party, currency: str) -> Party:
 def fill(found: Party, view: LedgerView, key: ApiKey, party: Party, currency: str) -> int:
     """Write the result of `find` into an empty party, which saves copying it. Return the account number."""
     kind, number, account = party.kind, party.number, 0
-    if kind != "msisdn" and (own := named_account(key, party, currency)) is not None:
+    if (own := named_account(key, party, currency)) is not None:
         kind, number, account = own.kind, own.number, own.account_number
     elif currency in CURRENCIES and len(number) <= NUMBER_CHARACTERS_MAX:
         number = (normalised(number, currency) or number) if kind == "msisdn" else number

@@ -30,6 +30,7 @@ from node.service.payments.view import LedgerView
 from node.service.records.record_type import long_read
 from node.storage.books.ledger_store import StoredPayment
 
+_WITHOUT_ACCOUNTS = ApiKey.of(Key())  # stands for an operator, who has no API key
 _NEVER_NS = 1 << 63
 
 
@@ -193,7 +194,7 @@ class OperationReader:
         return waiting[offset : offset + count], len(waiting)
 
     def _account(self, key: ApiKey | None, request: pb.ListOperationsRequest) -> int:
-        found = parties.find(self._view, key or ApiKey.of(Key()), request.account, request.currency).account_number
+        found = parties.find(self._view, key or _WITHOUT_ACCOUNTS, request.account, request.currency).account_number
         if not found or (key is not None and parties.own_account(key, found) is None):
             raise RefusedError(common.REASON_NOT_FOUND, "account", "the business has no such account")
         return found

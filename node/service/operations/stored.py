@@ -63,7 +63,7 @@ def read(store: LedgerStore, operation_id: bytes) -> Operation | None:
 def decode_all(bodies: Sequence[bytes]) -> Sequence[Operation]:
     """Decode stored operations as one message, which takes a third of the time.
 
-    They share their memory, so one that is kept for long would keep all of them.
+    Keeping one of the operations keeps the memory of all of them.
     """
     items = [_LISTED % (len(one) & 0x7F | 0x80, len(one) >> 7 & 0x7F | 0x80, len(one) >> 14, one) for one in bodies]
     operations = ListOperationsResponse.FromString(b"".join(items)).operations[:]
@@ -132,7 +132,7 @@ class Draft(Transaction):
             self._flags.update(zip(accounts, self._store.columns[accounts, Column.FLAGS].tolist(), strict=True))
 
     def flags_of(self, account: int) -> int:
-        """Return an account's flags as this batch first read them."""
+        """Return an account's flags, which are cached for this batch."""
         if account not in self._flags:
             self._flags[account] = self._store.columns.item(account, Column.FLAGS)
         return self._flags[account]

@@ -104,7 +104,7 @@ def items(of_keys: Iterable[list[Document]]) -> list[tuple[bytes, bytes]]:
     """Encode the versions of these documents as (key, value) pairs in key order."""
     found = [
         (
-            f"{one.kind}\0{one.key}\0".encode() + (_VERSION_MAX - one.version).to_bytes(_VERSION_BYTES),
+            _of_key(one.kind, one.key) + (_VERSION_MAX - one.version).to_bytes(_VERSION_BYTES),
             _head(one.position, one.timestamp_ns, one.author) + one.body,
         )
         for of_key in of_keys

@@ -148,7 +148,7 @@ def encrypt(key_id: bytes, key: bytes, text: str) -> str:
 
 
 class _Name(msgspec.Struct, frozen=True, gc=False):
-    """An account's decrypted name. Its key is kept too, because a record about the same person often follows."""
+    """An account's decrypted name. The customer's key is kept too, because a record about them often follows."""
 
     stored: str
     plain: str

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import zlib
 
+import msgspec
 import pytest
 from kibubu.raft.v1 import raft_pb2
 
@@ -74,13 +75,20 @@ async def test_erasure_removes_one_person_and_the_ledger_still_verifies(counter)
 async def test_a_key_that_was_cached_with_a_name_is_not_used_after_the_erasure(counter) -> None:
     counter.node.encrypt()
     account, personal = await counter.join(), counter.store.personal
-    counter.store.personal.load()  # empties the cache
-    key_id, key = personal.key_of_account(personal.keys, account)
     assert counter.store.profile(account).name == NAME
-    assert key
-    assert personal.key_of_account(personal.keys, account) == (key_id, key)
+    key_id, key = personal.key_of_account(personal.keys, account)
+    assert key == personal.keys.unwrap(counter.store.customer_key(key_id))
     await erase(counter, account)
     assert personal.key_of_account(personal.keys, account) == (key_id, None)
+
+
+async def test_a_cached_key_is_not_used_once_a_master_key_that_cannot_unwrap_it_takes_over(counter) -> None:
+    counter.node.encrypt()
+    account, personal = await counter.join(), counter.store.personal
+    assert counter.store.profile(account).name == NAME
+    unrelated = msgspec.json.encode(personal.successor_of(None, b"another salt"))
+    counter.town.document(personal_data.KIND, personal_data.MASTER_KEY, unrelated)
+    assert personal.key_of_account(personal.keys, account)[1] is None
 
 
 async def test_an_erased_account_gets_no_new_name(counter) -> None:

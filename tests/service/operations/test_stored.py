@@ -22,8 +22,10 @@ def test_an_operation_of_a_newer_release_is_refused_among_others():
 
 async def test_reading_many_operations_finds_the_newest_versions_in_memory_and_on_disk(shop):
     old = await shop.run(pay(shop.till, shop.customer), idempotency_key="old")
+    new = await shop.run(pay(shop.customer, shop.till), idempotency_key="new")
     shop.store.checkpoint(wait=True)
-    new = await shop.run(pay(shop.till, shop.customer), idempotency_key="new")
+    await shop.enter_pin(new)
+    await shop.later(new)
     ids = [new.operation_id, old.operation_id]
     found = stored.read_all(shop.store, [*ids, bytes(16), b"", b"x" * 999, ids[0]])
     assert found == {one: stored.read(shop.store, one) for one in ids}
