@@ -4,6 +4,9 @@ A session is five small requests, so the server's own cost matters: ASGI under u
 each. This server reads whole requests, answers those of one connection in order, and logs nothing about them, because
 they contain PINs.
 
+A gateway's requests have only a few distinct heads, which differ in their Content-Length. The server briefly caches
+what the parser found in a head, and does not parse the same bytes again.
+
 A client that keeps the server waiting is disconnected after a fixed time, however many bytes it sends meanwhile. At the
 connection limit, the connection that has been idle for longest is closed.
 """
@@ -15,7 +18,7 @@ import logging
 import math
 import ssl
 from collections import deque
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Mapping
 from email.utils import formatdate
 from functools import lru_cache, partial
 from http import HTTPStatus
@@ -32,15 +35,17 @@ from ussd_edge.lockstep import Lockstep, LockstepTask
 PLAIN_TEXT = b"text/plain; charset=utf-8"
 _REQUEST_BYTES_MAX = HEAD_BYTES_MAX + 2 * BODY_BYTES_MAX  # with the framing and trailers of a chunked body
 _CHECKS_PER_TIMEOUT = 10
+CACHED_HEADS_MAX, _CACHED_HEAD_BYTES_MAX = 256, 2_048
 _STATUS_LINES = {one.value: f"HTTP/1.1 {one.value} {one.phrase}\r\n".encode() for one in HTTPStatus}
 _log = logging.getLogger("kibubu.ussd")
+type Headers = tuple[tuple[bytes, bytes], ...]
 
 
 class Request(Struct, frozen=True, gc=False):
     method: str
     path: str
     query: bytes
-    headers: dict[bytes, bytes]  # by lower-case name; the first value, but all values of X-Forwarded-For
+    headers: Mapping[bytes, bytes]  # by lower-case name; the first value, but all values of X-Forwarded-For
     body: bytes | None  # None if it is larger than BODY_BYTES_MAX
     address: str
     certificate: bytes = b""  # the client's, in DER, as the TLS handshake verified it
@@ -49,13 +54,15 @@ class Request(Struct, frozen=True, gc=False):
 class Response(Struct, frozen=True, gc=False):
     status: int
     body: bytes
-    headers: tuple[tuple[bytes, bytes], ...] = ()
+    headers: Headers = ()
     content_type: bytes = PLAIN_TEXT
 
 
+type _Head = tuple[int, str, str, Mapping[bytes, bytes]]  # the body's length, the method, the path and the headers
 Handler = Callable[[Request], Coroutine[Any, Any, Response]]
 _MALFORMED = Response(400, b"this is not a valid HTTP/1.1 request")
 _FAILED = Response(500, b"internal error")
+_UNKNOWN_HEAD: _Head = -1, "", "", {}
 
 
 class HttpServer:
@@ -118,6 +125,7 @@ class HttpServer:
     def _tick(self) -> None:
         """One timer checks all deadlines, because a timer for each request would cost as much as parsing it."""
         self.now_s = self.loop.time()
+        self.heads: dict[bytes, _Head] = {}
         self.date = b"date: %b\r\n" % formatdate(usegmt=True).encode()
         for connection in [one for one in self.connections if one.deadline_s < self.now_s]:
             connection.abort()
@@ -129,6 +137,16 @@ def _path_of(target: bytes) -> str:
     if not target.startswith(b"/"):  # a proxy may send the whole URL
         target = httptools.parse_url(target).path or b"/"
     return unquote(target.decode("ascii"))
+
+
+@lru_cache(maxsize=512)  # screens have fewer than 200 lengths
+def _response_head(
+    status: int, date: bytes, content_type: bytes, body_bytes: int, headers: Headers, stays_open: bool
+) -> bytes:
+    return b"%b%bcontent-type: %b\r\ncontent-length: %d\r\n%b%b\r\n" % (
+        _STATUS_LINES[status], date, content_type, body_bytes, b"".join([b"%b: %b\r\n" % one for one in headers]),
+        b"" if stays_open else b"connection: close\r\n",
+    )  # fmt: skip
 
 
 class _Connection(asyncio.Protocol):
@@ -152,8 +170,7 @@ class _Connection(asyncio.Protocol):
         self._address = str((transport.get_extra_info("peername") or ("",))[0])
         tls = transport.get_extra_info("ssl_object")
         self._certificate = (tls and tls.getpeercert(binary_form=True)) or b""
-        self._allow(self._server.request_s)
-        self.waits_since_s = self._server.loop.time()
+        self.deadline_s, self.waits_since_s = self._server.now_s + self._server.request_s, self._server.loop.time()
         self._server.admit(self)
 
     def connection_lost(self, error: Exception | None) -> None:
@@ -175,10 +192,6 @@ class _Connection(asyncio.Protocol):
         if not self._is_answering and not self._requests:
             self._transport.close()
 
-    def _allow(self, seconds: float) -> None:
-        self.waits_since_s = self._server.now_s
-        self.deadline_s = self._server.now_s + seconds
-
     # --- reading ----------------------------------------------------------------------------------------------------
 
     def eof_received(self) -> None:
@@ -187,6 +200,32 @@ class _Connection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         if self._is_over:
             return
+        if self._is_reading or self._request_bytes or self._is_answering or self._is_blocked or self._is_paused:
+            self._parse(data)
+            return
+        head, _, body = data.partition(b"\r\n\r\n")
+        body_bytes, method, path, headers = self._server.heads.get(head, _UNKNOWN_HEAD)
+        if body_bytes == len(body):
+            self._answer(Request(method, path, b"", headers, body, self._address, self._certificate), True)
+        else:
+            self._parse(data)
+            self._cache_head(head, body)
+
+    def _cache_head(self, head: bytes, body: bytes) -> None:
+        """Cache the head if the parser has just read these bytes as exactly one request, which keeps its connection.
+
+        Equal bytes on an idle connection then have the same meaning. A query may hold a PIN, and is never cached.
+        """
+        heads, headers = self._server.heads, self._headers
+        if not body or b"?" in self._url or len(head) > _CACHED_HEAD_BYTES_MAX or len(heads) >= CACHED_HEADS_MAX:
+            return
+        is_alone = self._is_answering and not (self._is_reading or self._requests or self._is_over)
+        is_whole = body == self._body and headers.get(b"content-length") == b"%d" % len(body)
+        if is_alone and is_whole and b"expect" not in head.lower():
+            request = self._request(body)
+            heads[head] = len(body), request.method, request.path, headers
+
+    def _parse(self, data: bytes) -> None:
         self._request_bytes += len(data)
         try:
             try:
@@ -265,12 +304,12 @@ class _Connection(asyncio.Protocol):
             self._answer(*self._requests.popleft())
 
     def _answer(self, request: Request | None, stays_open: bool) -> None:
-        server, self._is_answering, self.deadline_s = self._server, True, math.inf
-        self._has_body, self._stays_open = request is None or request.method != "HEAD", stays_open
+        self._is_answering, self._stays_open, self.deadline_s = True, stays_open, math.inf
+        self._has_body = request is None or request.method != "HEAD"
         if request is None:
-            server.send_soon(self, _MALFORMED)
+            self._server.send_soon(self, _MALFORMED)
         else:
-            self._task.start(server.handler(request))
+            self._task.start(self._server.handler(request))
 
     def send(self, response: Response | BaseException) -> None:
         server, transport, self._is_answering = self._server, self._transport, False
@@ -280,22 +319,22 @@ class _Connection(asyncio.Protocol):
         if not self._is_connected:
             self._finish()
             return
-        self._allow(server.request_s if self._is_reading else server.keep_alive_s)
+        self.waits_since_s = server.now_s
+        self.deadline_s = server.now_s + (server.request_s if self._is_reading else server.keep_alive_s)
         if transport.is_closing():  # it stays open until earlier answers are read, so it needs that deadline too
             return
         stays_open = self._stays_open and not server.is_stopping
-        more = b"".join([b"%b: %b\r\n" % one for one in response.headers]) if response.headers else b""
-        transport.write(
-            b"%b%bcontent-type: %b\r\ncontent-length: %d\r\n%b%b\r\n%b" % (
-                _STATUS_LINES[response.status], server.date, response.content_type, len(response.body), more,
-                b"" if stays_open else b"connection: close\r\n", response.body if self._has_body else b"",
-            )
-        )  # fmt: skip
+        body = response.body
+        head = _response_head(
+            response.status, server.date, response.content_type, len(body), response.headers, stays_open
+        )
+        transport.write(head + body if self._has_body else head)
         if not stays_open:
             self._requests.clear()
             transport.close()
-        elif self._requests and not self._is_blocked:
-            self._answer(*self._requests.popleft())
-        elif self._is_paused and not self._requests:
+        elif self._is_paused and self._requests:
+            if not self._is_blocked:
+                self._answer(*self._requests.popleft())
+        elif self._is_paused:
             self._is_paused = False
             transport.resume_reading()

@@ -10,10 +10,11 @@ import pytest
 import uvloop
 
 from kibubu_shared.process.http import HEAD_BYTES_MAX
-from ussd_edge.http_server import HttpServer, Response
+from ussd_edge.http_server import CACHED_HEADS_MAX, HttpServer, Response
 from ussd_edge.limits import BODY_BYTES_MAX
 
 GET = b"GET /%b HTTP/1.1\r\nHost: edge\r\n\r\n"
+POST = b"POST /%b HTTP/1.1\r\nContent-Length: 3\r\n\r\n"
 
 
 class Site:
@@ -89,6 +90,61 @@ async def test_pipelined_requests_are_answered_in_order():
         site.gate.set()
         answers = await rest(reader)
     assert answers.index(b"/slow") < answers.index(b"/second") < answers.index(b"/third")
+
+
+@pytest.mark.parametrize(
+    ("pieces", "bodies"),
+    [
+        ([POST % b"a" + b"b=2"], [b"b=2"]),
+        ([POST % b"a" + b"b", b"=2"], [b"b=2"]),
+        ([POST % b"a" + b"b=2" + POST % b"a" + b"c=3"], [b"b=2", b"c=3"]),
+        ([b"POST /a HTTP/1.1\r\nContent-Length: 42\r\n\r\n", POST % b"a" + b"b=2"], [POST % b"a" + b"b=2"]),
+    ],
+    ids=["whole", "body in parts", "pipelined", "within a body"],
+)
+async def test_a_cached_head_frames_requests_as_the_parser_does(pieces, bodies):
+    async with served(request_s=3_600) as site:
+        reader, _ = await site.connect(POST % b"a" + b"a=1")
+        await reader.readuntil(b"/a")
+        assert len(site.server.heads) == 1
+        (connection,) = site.server.connections
+        for piece in pieces:
+            connection.data_received(piece)
+        for _ in bodies:
+            await reader.readuntil(b"/a")
+    assert [one.body for one in site.requests[1:]] == bodies
+
+
+@pytest.mark.parametrize(
+    "sent",
+    [
+        POST % b"a?pin=2468" + b"a=1",
+        b"POST /a HTTP/1.1\r\nConnection: close\r\nContent-Length: 3\r\n\r\na=1",
+        b"POST /a HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 3\r\n\r\na=1",
+        b"POST /a HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n3\r\na=1\r\n0\r\n\r\n",
+        b"POST /a HTTP/1.1\r\nX: %b\r\nContent-Length: 3\r\n\r\na=1" % (b"x" * 2_048),
+        GET % b"a" + POST % b"a" + b"a=1",
+    ],
+    ids=["query", "close", "expect", "chunked", "long", "pipelined"],
+)
+async def test_an_unusual_head_is_not_cached(sent):
+    async with served(request_s=3_600) as site:
+        reader, _ = await site.connect(sent)
+        await reader.readuntil(b"/a")
+        assert not site.server.heads
+
+
+async def test_few_heads_are_cached_and_only_briefly():
+    async with served(request_s=3_600) as site:
+        reader, writer = await site.connect()
+        for number in range(CACHED_HEADS_MAX + 1):
+            writer.write(POST % (b"%d." % number) + b"a=1")
+            await reader.readuntil(b"/%d." % number)
+        assert len(site.server.heads) == CACHED_HEADS_MAX
+    async with served(request_s=1) as site:
+        reader, _ = await site.connect(POST % b"a" + b"a=1")
+        await reader.readuntil(b"/a")
+        await site.until(lambda: not site.server.heads)
 
 
 async def test_a_client_that_expects_100_continue_is_asked_for_its_body():
