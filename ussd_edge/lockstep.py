@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, cast
 
 STAGES_IN_ITERATION_MAX = 32  # so that a coroutine that polls with `asyncio.sleep(0)` cannot block the loop
+_set_current_task = asyncio.tasks._swap_current_task  # type: ignore[attr-defined]
 
 
 class _NextStage:
@@ -33,43 +34,39 @@ class Lockstep:
             self._loop.call_soon(self._run)
         self._ready.append(task)
 
-    def resume(self, task: LockstepTask) -> None:
-        """Run the task's next stage now. Another iteration of a busy loop would bring its time-outs closer."""
-        if self._run_stage([task]):
-            self.schedule(task)
-
     def _run(self) -> None:
         tasks, self._ready = self._ready, []
         for _ in range(STAGES_IN_ITERATION_MAX):
-            if not (tasks := self._run_stage(tasks)):
+            if not (tasks := self.run_stage(tasks)):
                 return
         for task in tasks:
             self.schedule(task)
 
-    def _run_stage(self, tasks: list[Any]) -> list[LockstepTask]:
+    def run_stage(self, tasks: list[Any]) -> list[LockstepTask]:
         """Resume each task once, and return those that can go on at once."""
-        loop, enter, leave, ready = self._loop, asyncio._enter_task, asyncio._leave_task, []
-        for task in tasks:
-            enter(loop, task)  # for `asyncio.current_task`
-            try:
-                if task.must_cancel:
-                    task.must_cancel = False
-                    future = task.coroutine.throw(asyncio.CancelledError())
+        loop, ready = self._loop, []
+        try:
+            for task in tasks:
+                _set_current_task(loop, task)
+                try:
+                    if task.must_cancel:
+                        task.must_cancel = False
+                        future = task.coroutine.throw(asyncio.CancelledError())
+                    else:
+                        future = task.coroutine.send(None)
+                except StopIteration as stop:
+                    task.on_done(stop.value)
+                except (Exception, asyncio.CancelledError) as error:
+                    task.on_done(error)
                 else:
-                    future = task.coroutine.send(None)
-            except StopIteration as stop:
-                task.on_done(stop.value)
-            except (Exception, asyncio.CancelledError) as error:
-                task.on_done(error)
-            else:
-                if future is None:
-                    ready.append(task)
-                else:
-                    future._asyncio_future_blocking, task.awaited = False, future  # as in `asyncio.Task`
-                    future.add_done_callback(task.wake)
-                    task.must_cancel = task.must_cancel and not future.cancel()
-            finally:
-                leave(loop, task)
+                    if future is None:
+                        ready.append(task)
+                    else:
+                        future._asyncio_future_blocking, task.awaited = False, future  # as in `asyncio.Task`
+                        future.add_done_callback(task.wake)
+                        task.must_cancel = task.must_cancel and not future.cancel()
+        finally:
+            _set_current_task(loop, None)
         return ready
 
 
@@ -92,8 +89,10 @@ class LockstepTask:
         self._lockstep.schedule(self)
 
     def wake(self, _: object) -> None:
+        """Run the next stage now. Another iteration of a busy loop would bring the task's time-outs closer."""
         self.awaited = None
-        self._lockstep.resume(self)
+        if self._lockstep.run_stage([self]):
+            self._lockstep.schedule(self)
 
     def done(self) -> bool:
         return inspect.getcoroutinestate(self.coroutine) == inspect.CORO_CLOSED

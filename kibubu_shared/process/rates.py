@@ -19,10 +19,15 @@ class RateLimit:
         self._full_at_s: OrderedDict[str, float] = OrderedDict()
 
     def allows(self, key: str, now_s: float) -> bool:
-        full_at_s = max(self._full_at_s.get(key, now_s), now_s) + self._step_s
+        known = self._full_at_s
+        if (full_at_s := known.get(key)) is None:
+            self.charge(key, now_s)
+            return True
+        full_at_s = (full_at_s if full_at_s > now_s else now_s) + self._step_s  # faster than `max`
         if full_at_s - now_s > self._allowed_s:
             return False
-        self._keep(key, full_at_s)
+        known[key] = full_at_s
+        known.move_to_end(key)
         return True
 
     def wait_s(self, key: str, now_s: float) -> float:
@@ -31,10 +36,7 @@ class RateLimit:
 
     def charge(self, key: str, now_s: float) -> None:
         """Count a request that has already happened. A request beyond the limit lengthens the wait."""
-        self._keep(key, max(self._full_at_s.get(key, now_s), now_s) + self._step_s)
-
-    def _keep(self, key: str, full_at_s: float) -> None:
-        self._full_at_s[key] = full_at_s
+        self._full_at_s[key] = max(self._full_at_s.get(key, now_s), now_s) + self._step_s
         self._full_at_s.move_to_end(key)
         if len(self._full_at_s) > self._keys_max:
             self._full_at_s.popitem(last=False)
