@@ -79,9 +79,11 @@ class Batcher[Ask, Answer]:
         while self._waiting and len(self._tasks) < self._in_flight_max:
             batch = self._take()
             if batch:
-                task = loop.create_task(self._run(batch))
-                self._tasks.add(task)
-                task.add_done_callback(self._finished)
+                # The batch leaves at once, because the next iteration of a busy loop is milliseconds away.
+                task = asyncio.Task(self._run(batch), loop=loop, eager_start=True)
+                if not task.done():
+                    self._tasks.add(task)
+                    task.add_done_callback(self._finished)
 
     def _take(self) -> list[_Waiting[Ask, Answer]]:
         batch: list[_Waiting[Ask, Answer]] = []

@@ -73,13 +73,13 @@ class PaymentCalls(Calls):
         while True:
             try:
                 item = await self._payments.submit(request, end_s)
-                code, reason = item.error_code, item.error_message
+                if not (code := item.error_code):
+                    return item.outcome
+                reason = item.error_message
             except (NotAppliedError, UnknownOutcomeError) as error:
                 # The whole batch failed, perhaps because another payment in it had an earlier deadline than this one.
                 code = _DEADLINE_EXCEEDED if isinstance(error, UnknownOutcomeError) else _UNAVAILABLE
                 reason = str(error)
-            if not code:
-                return item.outcome
             if code == _INVALID_ARGUMENT:
                 raise InvalidRequestError(reason)
             maybe_happened |= code not in _SURELY_NOT
