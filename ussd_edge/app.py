@@ -32,8 +32,16 @@ from kibubu_shared.process.rates import RateLimit
 from kibubu_shared.process.readiness import NO_LEADER, Readiness
 from ussd_edge import browser, limits
 from ussd_edge.catalogues import Languages, load_words
-from ussd_edge.gateways import GATEWAYS, interface
-from ussd_edge.gateways.interface import BadRequestError, Gateway, HttpCall, NoSuchPathError, Phase, Step
+from ussd_edge.gateways import GATEWAYS
+from ussd_edge.gateways.interface import (
+    BadRequestError,
+    Gateway,
+    HttpCall,
+    NoSuchPathError,
+    OutgoingScreen,
+    Phase,
+    Step,
+)
 from ussd_edge.guard import Access, ForbiddenError, Refusal, admitted
 from ussd_edge.http_server import Request, Response
 from ussd_edge.ledger.caches import InstitutionCache
@@ -258,9 +266,9 @@ class UssdApp:
                 screen = Screen(self._words(texts.BROKEN), ends=True, outcome="error")
         if gateway.asks_status and not is_signal:
             await _note_activity(self._store, gateway, step, ends=screen.ends)
-        reply = gateway.render(step, interface.OutgoingScreen(screen.fitted, screen.ends, token))
+        response = gateway.render(step, OutgoingScreen(screen.fitted, screen.ends, token))
         self._metrics.answered(gateway.name, screen.outcome, time.monotonic() - started_s)
-        return Response(200, reply.body, reply.headers, reply.content_type)
+        return response
 
     async def _other_path(self, request: Request) -> Response:
         if request.method != "GET":

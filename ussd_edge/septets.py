@@ -17,7 +17,7 @@ BASIC_IN_ORDER = (  # by their codes, without the escape at 0x1B
 BASIC = frozenset(BASIC_IN_ORDER)
 EXTENSION = frozenset("^{}\\[~]|€\f")  # each takes two septets
 _SHOWN = BASIC | EXTENSION
-_is_basic = re.compile(f"[{re.escape(''.join(sorted(BASIC)))}]*+").fullmatch  # faster than a set for whole screens
+is_basic = re.compile(f"[{re.escape(''.join(sorted(BASIC)))}]*+").fullmatch  # faster than a set for whole screens
 _OTHERWISE = {
     "`": "'", "’": "'", "‘": "'", "“": '"', "”": '"', "–": "-", "—": "-", "…": "...",
     "ɓ": "b", "ɗ": "d", "ƙ": "k", "ƴ": "y", "Ɓ": "B", "Ɗ": "D", "Ƙ": "K", "Ƴ": "Y",
@@ -26,7 +26,7 @@ _OTHERWISE = {
 
 def length(text: str) -> int:
     """Return the text's length in septets. Raises ValueError for a character outside the GSM alphabet."""
-    if _is_basic(text):
+    if is_basic(text):
         return len(text)
     total = 0
     for character in text:
@@ -83,7 +83,7 @@ def abridged(text: str, septets_max: int) -> str:
 
 def shortened(text: str, septets_max: int) -> str:
     """Return GSM text of at most `septets_max`. A text that was cut ends in two dots."""
-    if len(text) <= septets_max and _is_basic(text):
+    if len(text) <= septets_max and is_basic(text):
         return text
     gsm = to_gsm(text)
     if length(gsm) <= septets_max:

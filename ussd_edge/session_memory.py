@@ -56,19 +56,18 @@ class ShownQuote:
 class ShownScreens:
     """Stores and loads what the screens of one session showed."""
 
-    __slots__ = ("_begun_ms", "_context", "_records", "_session")
+    __slots__ = ("_begun_ms", "_context", "_records")
 
     def __init__(self, records: Records, origin: Origin, msisdn: str) -> None:
         self._records, self._begun_ms = records, origin.begun_ms
-        self._session = ("promise", origin.gateway, origin.session_id, msisdn)
-        self._context: tuple[str, ...] = self._session
+        self._context: Context = ("promise", origin.gateway, origin.session_id, msisdn)
         if origin.follows_ms:  # what an earlier session with this ID was shown does not bind this one
-            self._context = (*self._session, f"after {origin.follows_ms}")
+            self._context += (f"after {origin.follows_ms}",)
 
     async def is_session_id_reused(self) -> bool:
         """Return whether an earlier session of this phone made this check under the same session ID, within a day."""
         if self._begun_ms != UNIQUE_ID_MS:
-            records, context = self._records, (*self._session, "first")
+            records, context = self._records, (*self._context[:4], "first")
             with contextlib.suppress(StoreDownError):
                 if not await records.add(context, str(self._begun_ms or records.clock_ms()), DAY_S):
                     return int(await records.get(context, str, DAY_S) or self._begun_ms) < self._begun_ms
@@ -76,7 +75,8 @@ class ShownScreens:
 
     async def offer(self, ask: AskOffer) -> Answer:
         """Store or load a screen's offer. If the store is down, the answer has no offer."""
-        context = (*self._context, str(ask.screen), ask.about if isinstance(ask.about, str) else purpose_of(ask.about))
+        about = ask.about
+        context = self._context + (f"{ask.screen}", about if isinstance(about, str) else purpose_of(about))  # noqa: RUF005
         try:
             if ask.to_store is not None and await self._records.add(context, ask.to_store, SHOWN_SCREEN_S_MAX):
                 return Answer("ok", offer=ask.to_store)
@@ -138,14 +138,25 @@ class DroppedSessions:
     """
 
     def __init__(self, records: Records) -> None:
-        self._records, self._clock_ms = records, records.clock_ms
+        self._records = records
 
     async def remember(self, msisdn: str, origin: Origin, screen: Screen) -> None:
+        records, path, outcome = self._records, screen.path, screen.outcome
+        if outcome == PROCESSING and screen.ends:  # the next dial asks the ledger whether it was delivered
+            stored = StoredSession(origin, path[:-1], records.now_ms, tried=True)
+        elif screen.recap:  # an edge of an earlier release ignores `recap` and uses the path
+            stored = StoredSession(origin, path[:-1] if screen.ends else (), records.now_ms, recap=screen.recap)
+        elif screen.depth:
+            stored = StoredSession(origin, path, records.now_ms)
+        elif outcome == UNKNOWN and not stoppable_s(path[:-1]):
+            stored = StoredSession(origin, path[:-1], records.now_ms, tried=True)
+        elif outcome in _UNDECIDED_OUTCOMES:
+            return
+        else:
+            stored = None
+        context = "dropped", msisdn
         try:
-            if (stored := self._to_store(origin, screen)) is not None:
-                await self._records.put(("dropped", msisdn), stored, RESUME_S_MAX)
-            elif screen.outcome not in _UNDECIDED_OUTCOMES:
-                await self._records.drop(("dropped", msisdn))
+            await (records.drop(context) if stored is None else records.put(context, stored, RESUME_S_MAX))
         except StoreDownError:
             return
 
@@ -172,14 +183,3 @@ class DroppedSessions:
             return await self._records.is_foreign(("dropped", msisdn))
         except StoreDownError:
             return False
-
-    def _to_store(self, origin: Origin, screen: Screen) -> StoredSession | None:
-        if screen.outcome == PROCESSING and screen.ends:  # the next dial asks the ledger whether it was delivered
-            return StoredSession(origin, screen.path[:-1], self._clock_ms(), tried=True)
-        if screen.recap:  # an edge of an earlier release ignores `recap` and uses the path
-            return StoredSession(origin, screen.path[:-1] if screen.ends else (), self._clock_ms(), recap=screen.recap)
-        if screen.depth:
-            return StoredSession(origin, screen.path, self._clock_ms())
-        if screen.outcome == UNKNOWN and not stoppable_s(screen.path[:-1]):
-            return StoredSession(origin, screen.path[:-1], self._clock_ms(), tried=True)
-        return None

@@ -18,7 +18,8 @@ import asyncio
 import contextlib
 import secrets
 from collections import OrderedDict
-from collections.abc import Awaitable, Mapping
+from collections.abc import Awaitable, Generator, Mapping
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -35,7 +36,7 @@ from ussd_edge.menu import fields, resuming, texts
 from ussd_edge.menu.answers import MAY_BE_STOPPED, SESSION_LOST
 from ussd_edge.menu.marks import Input, Mark, WrongPin, stoppable_s, text_of
 from ussd_edge.menu.paging import Screen
-from ussd_edge.menu.session import Progress, dialled_inputs, has_pin, run_menu
+from ussd_edge.menu.session import Progress, dialled_inputs, has_pin, read_inputs, run_menu, screen_of, view_of
 from ussd_edge.menu.state import CONTINUE, Phone
 from ussd_edge.menu.words import Words
 from ussd_edge.session_memory import DroppedSessions
@@ -46,17 +47,15 @@ from ussd_edge.store import Context, Records, StoreDownError, StoreLossDetector
 _PATH = Phase.PATH  # Reading an enum's member is slow.
 
 
-class _Cached(Struct):
-    """This edge's cache of one live session.
+class _Cached:
+    """This edge's cache of one live session."""
 
-    It must not have `gc=False`: its reader keeps an error, whose traceback can lead back here.
-    """
+    __slots__ = ("answers", "phone", "progress", "reader", "until_ms", "words")
 
-    reader: PhoneReader
-    phone: Phone
-    until_ms: int
-    progress: Progress | None = None
-    answers: LedgerAnswers | None = None  # bound to the origin that `progress` belongs to
+    def __init__(self, reader: PhoneReader, phone: Phone, until_ms: int) -> None:
+        self.reader, self.phone, self.until_ms, self.words = reader, phone, until_ms, phone.words_of[phone.language]
+        self.progress: Progress | None = None
+        self.answers: LedgerAnswers | None = None  # bound to the origin that `progress` belongs to
 
 
 class _Call(Struct, gc=False):
@@ -121,21 +120,25 @@ class Steps:
             return call.fallback(), ""
 
     async def _answer_step(self, call: _Call) -> tuple[Screen, str]:
-        gateway, step = call.gateway, call.step
+        step, records = call.step, self._records
+        records.now_ms = records.clock_ms()
         cached = self._cache.pop(call.context, None)  # so two concurrent steps of a session never share it
         sends_path = step.phase is _PATH
-        is_dial = not step.inputs if sends_path else step.tail is not None
         try:
-            if cached is None or is_dial or cached.until_ms < self._clock_ms():
-                cached = await self._read_phone(gateway, step)
+            if (
+                cached is None
+                or cached.until_ms < records.now_ms
+                or (not step.inputs if sends_path else step.tail is not None)
+            ):
+                cached = await self._read_phone(call.gateway, step)
                 await NEXT_STAGE
-            cached.reader.begin_step()
-            words = call.words = self._words_of[cached.phone.language]
-            place = await (self._find_by_path if sends_path else self._find_by_last_input)(call, cached)
-            if place is None or (place.pin_dialled and sends_path and await _may_have_paid(cached.reader)):
-                return Screen(words(texts.LOST), ends=True, outcome=SESSION_LOST), ""
-            if place.pin_dialled:
-                return Screen(words(texts.PIN_DIALLED), ends=True, outcome="pin_dialled"), ""
+            cached.reader.error = None  # a read that failed in an earlier step is tried again
+            call.words = cached.words
+            place = await (self._find_by_path(call, cached) if sends_path else self._find_by_last_input(call, cached))
+            if place is None or place.pin_dialled:
+                if place is None or (sends_path and await _may_have_paid(cached.reader)):
+                    return Screen(call.words(texts.LOST), ends=True, outcome=SESSION_LOST), ""
+                return Screen(call.words(texts.PIN_DIALLED), ends=True, outcome="pin_dialled"), ""
             if not place.inputs:
                 place = await self._with_recap(place, cached, call)
             if place.offered is not None:
@@ -151,7 +154,7 @@ class Steps:
                 place = self._with_start_time(place) if _may_be_first_step(screen) else replace(place, is_unknown=False)
             if screen.ends or screen.recap or screen.outcome == MAY_BE_STOPPED:
                 call.screen = screen
-            elif screen.language not in ("", cached.phone.language):
+            elif screen.language != cached.phone.language and screen.language:
                 await self._languages.choose(step.msisdn, screen.language)
             else:
                 self._cache[call.context] = cached
@@ -170,15 +173,11 @@ class Steps:
         return screen, ""
 
     async def _read_phone(self, gateway: Gateway, step: Step) -> _Cached:
-        reader = PhoneReader(self._client, step.msisdn, self._currency.letters)
-        phone = Phone(
-            step.msisdn,
-            self._words_of,
-            await self._languages.language_of(reader),
-            gateway.screen_septets_max,
-            gateway.repeats_are_ambiguous,
-        )
-        return _Cached(reader, phone, self._clock_ms() + LIVE_SESSION_MS_MAX)
+        reader, records = PhoneReader(self._client, step.msisdn, self._currency.letters), self._records
+        language = await self._languages.language_of(reader)
+        phone = Phone(step.msisdn, self._words_of, language, gateway.screen_septets_max, gateway.repeats_are_ambiguous)
+        records.now_ms = records.clock_ms()
+        return _Cached(reader, phone, records.now_ms + LIVE_SESSION_MS_MAX)
 
     # --- finding the session ----------------------------------------------------------------------------------------
 
@@ -250,7 +249,10 @@ class Steps:
         gateway, step = call.gateway, call.step
         try:
             stored = await self._records.get(call.context, StoredSession, SHOWN_SCREEN_S_MAX)
-            if stored is not None and not self._is_earlier_session(stored, step):
+            # An older record is from an earlier session with the same ID. A dial counts as a retry only briefly.
+            if stored is not None and self._records.now_ms - stored.at_ms <= (
+                SESSION_S_MAX * 1_000 if step.inputs or stored.origin.begun_ms == UNIQUE_ID_MS else RETRY_MS_MAX
+            ):
                 if stored.decided_inputs and self._may_begin_again(stored, step):
                     stored = replace(stored, origin=self._doubted(stored.origin))
                     await self._records.put(call.context, stored, SHOWN_SCREEN_S_MAX)
@@ -267,13 +269,6 @@ class Steps:
                 origin = replace(origin, doubted_ms=self._clock_ms() - RETRY_MS_MAX)
         is_unknown = dropped is not None or not origin.begun_ms or self._refuses_dialled_pin
         return SessionPosition(origin, step.inputs, dropped, is_unknown=is_unknown)
-
-    def _is_earlier_session(self, stored: StoredSession, step: Step) -> bool:
-        """Return whether the stored record is from an earlier session with the same ID. A dial counts as a retry only
-        for a short time.
-        """
-        is_new_dial = not step.inputs and stored.origin.begun_ms != UNIQUE_ID_MS
-        return self._clock_ms() - stored.at_ms > (RETRY_MS_MAX if is_new_dial else SESSION_S_MAX * 1_000)
 
     def _may_begin_again(self, stored: StoredSession, step: Step) -> bool:
         """Return whether a request after the session's PIN may be the first of another session."""
@@ -306,7 +301,9 @@ class Steps:
         return SessionPosition(origin, tail, None if tail else await self._dropped.before(step.msisdn, origin))
 
     def _with_start_time(self, place: SessionPosition) -> SessionPosition:
-        return replace(place, origin=replace(place.origin, begun_ms=place.origin.begun_ms or self._clock_ms()))
+        if place.origin.begun_ms:
+            return place
+        return replace(place, origin=replace(place.origin, begun_ms=self._clock_ms()))
 
     def _is_replay(self, stored: StoredSession, typed: str) -> bool:
         """Return whether an input is the gateway's retry, if the session's record has no last input.
@@ -368,8 +365,9 @@ class Steps:
         if answers is None or (answers.origin is not place.origin and answers.origin != place.origin):
             answers, cached.progress = self._answers(cached, place.origin), Progress()
             cached.answers = answers
-        asking = run_menu(place.inputs, cached.phone, is_resumed=place.is_resumed, progress=cached.progress)
-        return answers.run(asking, call.until_s, in_stages=call.step.phase is _PATH)
+        if call.step.phase is _PATH:
+            return answers.run(_menu_in_stages(place, cached), call.until_s, in_stages=True)
+        return answers.run(run_menu(place.inputs, cached.phone, place.is_resumed, cached.progress), call.until_s)
 
     async def _first_screen(
         self, place: SessionPosition, dropped: DroppedSession, cached: _Cached, call: _Call
@@ -448,6 +446,16 @@ class Steps:
         if screen.path and type(screen.path[-1]) is WrongPin and not (call.is_input_ignored or place.is_repeated):
             wrong_pins = (*wrong_pins, digest)
         return LastInput(digest, takes_zero, doubt, wrong_pins)
+
+
+def _menu_in_stages(place: SessionPosition, cached: _Cached) -> Generator[Any, Any, Screen]:
+    """Do what `run_menu` does, with a pause between its parts."""
+    state = yield from read_inputs(place.inputs, cached.phone, place.is_resumed, cached.progress)
+    if place.inputs and state.ending is None:
+        yield None
+    view = yield from view_of(state)
+    yield None
+    return screen_of(state, view)
 
 
 def _origin_of(gateway: Gateway, step: Step, earlier: StoredSession | None, decided_ns: int) -> Origin:

@@ -29,11 +29,11 @@ from ussd_edge.store import EmbeddedStore
 pytestmark = pytest.mark.timeout(300)  # the first payment of a machine waits for the compiler
 # By screen: the input, its ledger calls, and the most calls of Python functions of the edge that it may take.
 SEND = (
-    ("", ["ScreenRead"], 88),
-    ("1", [], 73),
+    ("", ["ScreenRead"], 87),
+    ("1", [], 71),
     ("0712000003", [], 43),
-    ("120", ["ScreenRead"], 102),
-    (PIN, ["MakePayment"], 128),
+    ("120", ["ScreenRead"], 98),
+    (PIN, ["MakePayment"], 114),
 )
 EDGE = str(Path(ussd_edge.__file__).parent)
 

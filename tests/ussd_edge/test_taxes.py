@@ -55,7 +55,9 @@ def test_the_longest_taxes_are_shown_whole_and_usual_ones_on_one_page(language):
         return pages(View((text,), words.back, words(texts.PIN)), words.more, septets_max)
 
     answer = Answer("ok", "N" * 40, fee_minor=999_999_999_99, taxes=MOST)
-    for kind, write in itertools.product(payment_texts._CONFIRM, (payment_texts.confirm, payment_texts.done)):
+    for kind, write in itertools.product(
+        payment_texts._CONFIRM, (payment_texts.confirm, lambda *its: payment_texts.done(*its)[0])
+    ):
         order = Order(kind, "233241234567", 9_999_999_999_99, to_currency="UGX" if kind is Kind.REMITTANCE else "")
         if kind is not Kind.REDEEM_VOUCHER:  # which is always free
             shown = paged(write(words, order, answer), SCREEN_SEPTETS_MIN)

@@ -10,7 +10,8 @@ import re
 from functools import lru_cache
 
 from ussd_edge.gateways.fields import choice_of, form_fields, msisdn_of, needed, session_of, split_path
-from ussd_edge.gateways.interface import Gateway, HttpCall, NoSuchPathError, OutgoingScreen, Phase, Reply, Step
+from ussd_edge.gateways.interface import Gateway, HttpCall, NoSuchPathError, OutgoingScreen, Phase, Step
+from ussd_edge.http_server import Response
 from ussd_edge.limits import LIVE_SESSIONS_MAX
 
 _UNIQUE = re.compile(r"ATUid_[0-9a-f]{32}", re.ASCII)
@@ -53,10 +54,10 @@ def _event(call: HttpCall) -> Step:
     return Step(Phase.END, session_of(form, "sessionId"), msisdn_of(form, "phoneNumber", call.currency), ending=ending)
 
 
-def render(step: Step, screen: OutgoingScreen) -> Reply:
+def render(step: Step, screen: OutgoingScreen) -> Response:
     if step.phase is _END:
-        return Reply(b"")
-    return Reply((b"END " if screen.ends else b"CON ") + screen.text.encode())
+        return Response(200, b"")
+    return Response(200, (b"END " if screen.ends else b"CON ") + screen.text.encode())
 
 
 GATEWAY = Gateway(

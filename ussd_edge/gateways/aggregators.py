@@ -7,7 +7,8 @@ import re
 from kibubu_client.operator import current_operator
 from ussd_edge.gateways import fields, interface
 from ussd_edge.gateways.fields import input_of, json_fields, json_reply, msisdn_of, session_of, tail_of
-from ussd_edge.gateways.interface import BadRequestError, Gateway, HttpCall, OutgoingScreen, Phase, Reply, Step
+from ussd_edge.gateways.interface import BadRequestError, Gateway, HttpCall, OutgoingScreen, Phase, Step
+from ussd_edge.http_server import Response
 from ussd_edge.limits import TOKEN_CHARACTERS_MAX
 
 
@@ -22,7 +23,7 @@ def parse_arkesel(call: HttpCall, service_code: str) -> Step:
     return Step(Phase.INPUT, session_id, msisdn, typed, echo=echo)
 
 
-def render_arkesel(step: Step, screen: OutgoingScreen) -> Reply:
+def render_arkesel(step: Step, screen: OutgoingScreen) -> Response:
     return json_reply({**step.echo, "message": screen.text, "continueSession": not screen.ends})
 
 
@@ -59,7 +60,7 @@ def parse_hubtel(call: HttpCall, service_code: str) -> Step:
     return Step(phase, session_id, msisdn, typed, token=token, echo=echo)
 
 
-def render_hubtel(step: Step, screen: OutgoingScreen) -> Reply:
+def render_hubtel(step: Step, screen: OutgoingScreen) -> Response:
     content = {
         **step.echo, "Type": "Release" if screen.ends else "Response", "Message": screen.text,
         "Label": current_operator().brand,
@@ -89,7 +90,7 @@ def parse_nalo(call: HttpCall, service_code: str) -> Step:
     return Step(Phase.INPUT, session_id, msisdn, typed, echo=echo)
 
 
-def render_nalo(step: Step, screen: OutgoingScreen) -> Reply:
+def render_nalo(step: Step, screen: OutgoingScreen) -> Response:
     """Return the response. Its format requires USERDATA, which stays empty because the input may be a PIN."""
     return json_reply({**step.echo, "USERDATA": "", "MSGTYPE": not screen.ends, "MSG": screen.text})
 
@@ -121,7 +122,7 @@ def parse_korba(call: HttpCall, service_code: str) -> Step:
     )
 
 
-def render_korba(step: Step, screen: OutgoingScreen) -> Reply:
+def render_korba(step: Step, screen: OutgoingScreen) -> Response:
     return json_reply({"message": screen.text, "ussdServiceOp": _KORBA_END if screen.ends else _KORBA_ASK})
 
 
@@ -155,7 +156,7 @@ def parse_infobip(call: HttpCall, service_code: str) -> Step:
     return Step(Phase.BEGIN, session_id, msisdn, tail=tail)
 
 
-def render_infobip(step: Step, screen: OutgoingScreen) -> Reply:
+def render_infobip(step: Step, screen: OutgoingScreen) -> Response:
     status = {"responseExitCode": 200, "responseMessage": ""}
     if step.phase is Phase.STATUS:
         return json_reply({"sessionActive": not screen.ends, **status})

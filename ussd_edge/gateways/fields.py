@@ -8,16 +8,19 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
+from operator import methodcaller
 from typing import Any
 from urllib.parse import parse_qsl
 
 from kibubu_client.phones import normalised
-from ussd_edge.gateways.interface import BadRequestError, Reply
+from ussd_edge.gateways.interface import BadRequestError
+from ussd_edge.http_server import Response
 from ussd_edge.limits import FIELDS_MAX, QUERY_BYTES_MAX, SESSION_ID_CHARACTERS_MAX, TEXT_CHARACTERS_MAX
 
 Fields = Mapping[str, str]
 _SESSION = re.compile(rf"[0-9A-Za-z_.:-]{{1,{SESSION_ID_CHARACTERS_MAX}}}", re.ASCII)
 _PHONE = re.compile(r"\+?[1-9][0-9]{8,14}", re.ASCII)
+_name_and_value = methodcaller("split", "=", 1)
 _OPERATION = re.compile(r"[0-9]{1,3}")
 _TRUE, _FALSE = frozenset({"true", "1", "yes"}), frozenset({"false", "0", "no"})
 
@@ -44,7 +47,7 @@ def _plain_form(raw: bytes) -> Fields | None:
         return None
     pairs = text.split("&")
     try:
-        fields = dict([pair.split("=", 1) for pair in pairs])
+        fields = dict(map(_name_and_value, pairs))
     except ValueError:
         return None
     return fields if len(fields) == len(pairs) <= FIELDS_MAX else None
@@ -185,5 +188,5 @@ def operation_of(fields: Fields, name: str) -> int:
     return int(fields[name])
 
 
-def json_reply(content: Mapping[str, object]) -> Reply:
-    return Reply(json.dumps(content, ensure_ascii=False).encode(), b"application/json; charset=utf-8")
+def json_reply(content: Mapping[str, object]) -> Response:
+    return Response(200, json.dumps(content, ensure_ascii=False).encode(), (), b"application/json; charset=utf-8")

@@ -12,6 +12,7 @@ from enum import Enum
 
 from msgspec import Struct
 
+from ussd_edge.http_server import Response
 from ussd_edge.septets import SCREEN_SEPTETS_MAX
 
 SECRET_HEADER = b"x-kibubu-gateway-secret"
@@ -58,12 +59,6 @@ class Step(Struct, frozen=True, gc=False):
     echo: Mapping[str, object] = {}  # fields that the response must repeat
 
 
-class Reply(Struct, frozen=True, gc=False):
-    body: bytes
-    content_type: bytes = b"text/plain; charset=utf-8"
-    headers: tuple[tuple[bytes, bytes], ...] = ()
-
-
 class OutgoingScreen(Struct, frozen=True, gc=False):
     """A screen to be rendered. The text is empty in the response to an end-of-session request."""
 
@@ -87,7 +82,7 @@ class Gateway:
 
     name: str
     read: Callable[[HttpCall, str], Step]
-    render: Callable[[Step, OutgoingScreen], Reply]
+    render: Callable[[Step, OutgoingScreen], Response]
     methods: tuple[str, ...] = ("POST",)
     has_paths: bool = False  # it also calls paths below /ussd/NAME, which `read` checks
     secret_of: Callable[[HttpCall], bytes] = _in_header

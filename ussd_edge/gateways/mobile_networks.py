@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from ussd_edge.gateways import africastalking, fields, interface
 from ussd_edge.gateways.fields import input_of, json_reply, msisdn_of, query_fields, session_of, split_path
-from ussd_edge.gateways.interface import BadRequestError, Gateway, HttpCall, OutgoingScreen, Phase, Reply, Step
+from ussd_edge.gateways.interface import BadRequestError, Gateway, HttpCall, OutgoingScreen, Phase, Step
+from ussd_edge.http_server import Response
 
 SAFARICOM_NAME = "safaricom"
 
@@ -65,9 +66,9 @@ def _airtel_secret(call: HttpCall) -> bytes:
     return f"{query.get('userid', '')}:{query.get('password', '')}".encode()
 
 
-def render_airtel(step: Step, screen: OutgoingScreen) -> Reply:
+def render_airtel(step: Step, screen: OutgoingScreen) -> Response:
     headers = ((b"Freeflow", b"FB" if screen.ends else b"FC"), (b"charge", b"N"), (b"amount", b"0"))
-    return Reply(screen.text.encode(), headers=headers)
+    return Response(200, screen.text.encode(), headers=headers)
 
 
 AIRTEL = Gateway("airtel", parse_airtel, render_airtel, ("GET",), secret_of=_airtel_secret, shows_certificate=True)
@@ -101,7 +102,7 @@ def parse_mtn(call: HttpCall, service_code: str) -> Step:
     return Step(phase, session_id, msisdn, typed, echo=echo)
 
 
-def render_mtn(step: Step, screen: OutgoingScreen) -> Reply:
+def render_mtn(step: Step, screen: OutgoingScreen) -> Response:
     """Return the response.
 
     MTN's specification describes `inboundResponse` but requires `outboundResponse`, so both contain the screen.

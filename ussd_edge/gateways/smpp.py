@@ -7,7 +7,8 @@ A request is JSON with one input. `op` is SMPP 3.4's ussd_service_op (5.3.2.44).
 from __future__ import annotations
 
 from ussd_edge.gateways import fields
-from ussd_edge.gateways.interface import BadRequestError, Gateway, HttpCall, OutgoingScreen, Phase, Reply, Step
+from ussd_edge.gateways.interface import BadRequestError, Gateway, HttpCall, OutgoingScreen, Phase, Step
+from ussd_edge.http_server import Response
 
 PSSR_INDICATION, USSR_CONFIRM, USSN_CONFIRM = 1, 18, 19
 _VENDORS_FROM = 32  # the standard has no abort or time-out, so vendors number their own from here
@@ -31,7 +32,7 @@ def parse(call: HttpCall, service_code: str) -> Step:
     )
 
 
-def render(step: Step, screen: OutgoingScreen) -> Reply:
+def render(step: Step, screen: OutgoingScreen) -> Response:
     return fields.json_reply({"text": screen.text, "ends": screen.ends, "silent": step.phase is Phase.END})
 
 

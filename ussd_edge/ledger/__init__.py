@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable
-from dataclasses import dataclass, field
 from typing import Any, TypeVar, get_args
 
 from kibubu_client import InvalidRequestError, NotAppliedError, UnknownOutcomeError
@@ -18,7 +17,7 @@ from ussd_edge.limits import HINT_DEADLINE_S
 from ussd_edge.lockstep import NEXT_STAGE
 from ussd_edge.menu import asks
 from ussd_edge.menu.answers import NOT_APPLIED, SESSION_LOST, UNKNOWN, Answer
-from ussd_edge.menu.asks import AskCall, Asking, AskOffer, AskProfile, AskRails, Result
+from ussd_edge.menu.asks import AskCall, Asking, AskOffer, AskPastPayees, AskProfile, AskRails, Result
 from ussd_edge.menu.orders import Kind
 from ussd_edge.session_memory import DroppedSessions, ShownScreens
 from ussd_edge.sessions import Origin
@@ -29,7 +28,6 @@ CallResult = TypeVar("CallResult")
 CHECK_EVERY_S = 0.02  # so a call may end this much later than its deadline
 
 
-_RECENT_PAYEES = asks.AskPastPayees(Kind.SEND_MONEY)
 # Sets of classes, because isinstance() with a union tries each member in turn.
 _OF_MEMORY, _OF_PAYMENT = frozenset(get_args(asks.AskOfMemory)), frozenset(get_args(asks.AskOfPayment))
 _HINTS = frozenset(get_args(asks.AskOfHint))
@@ -75,39 +73,49 @@ class Deadlines:
             self.loop.call_later(CHECK_EVERY_S, self._cancel_overdue)
 
 
-@dataclass(slots=True, eq=False)
 class LedgerAnswers:
     """Answers the menu's requests in one session."""
 
-    reader: PhoneReader
-    records: Records
-    origin: Origin
-    deadlines: Deadlines
-    institutions: InstitutionCache
-    _shown: ShownScreens = field(init=False)
+    __slots__ = ("_deadlines", "_institutions", "_reader", "_records", "_shown", "origin")
 
-    def __post_init__(self) -> None:
-        self._shown = ShownScreens(self.records, self.origin, self.reader.msisdn)
+    def __init__(
+        self,
+        reader: PhoneReader,
+        records: Records,
+        origin: Origin,
+        deadlines: Deadlines,
+        institutions: InstitutionCache,
+    ) -> None:
+        self._reader, self._records, self.origin = reader, records, origin
+        self._deadlines, self._institutions = deadlines, institutions
+        self._shown = ShownScreens(records, origin, reader.msisdn)
 
     async def run(self, asking: Asking[Result], until_s: float, *, in_stages: bool = False) -> Result:
         """Drive the menu to its result. Ledger calls are given up at `until_s`, a time of the event loop's clock.
 
-        With `in_stages`, the step pauses before most queries and after each ledger call (see `Lockstep`).
+        With `in_stages`, the step pauses before most queries and after each ledger call (see `Lockstep`). It
+        also pauses wherever `asking` yields None.
         """
-        reader = self.reader
+        reader, pauses = self._reader, in_stages
         try:
-            ask = next(asking)
+            ask: Any = next(asking)
             while True:
-                if type(ask) is AskProfile and reader.profile is not None:
+                kind = type(ask)
+                if ask is None:
+                    await NEXT_STAGE
+                    ask, pauses = next(asking), False  # A query at the very start of a stage needs no second pause.
+                    continue
+                if kind is AskProfile and reader.profile is not None:
                     answer = Answer("ok", profile=reader.profile)
-                elif type(ask) is AskRails and self.institutions.first_call_ended.is_set():
-                    answer = self.institutions.answer
+                elif kind is AskRails and self._institutions.first_call_ended.is_set():
+                    answer = self._institutions.answer
                 else:
-                    if in_stages:
+                    if pauses:
                         await NEXT_STAGE
-                    if type(ask) is AskOffer:
+                    pauses = in_stages
+                    if kind is AskOffer:
                         answer = await self._shown.offer(ask)
-                    elif reader.payees is not None and ask == _RECENT_PAYEES:
+                    elif kind is AskPastPayees and ask.only is Kind.SEND_MONEY and reader.payees is not None:
                         answer = account.recent_payees(reader.payees)
                     else:
                         answer = await self.answer(ask, until_s)
@@ -119,37 +127,39 @@ class LedgerAnswers:
             return result
 
     async def answer(self, ask: Any, until_s: float) -> Answer:
-        kind = type(ask)
+        kind, reader, records = type(ask), self._reader, self._records
         if kind in _OF_MEMORY:
             return await self._shown.answer(ask)
-        if kind is asks.AskFirstQuote and await DroppedSessions(self.records).has_other_layout(self.reader.msisdn):
+        if kind is asks.AskFirstQuote and await DroppedSessions(records).has_other_layout(reader.msisdn):
             return Answer(SESSION_LOST)  # the same keys may have led to the confirmation of another payment
         if kind in _HINTS:
-            until_s = min(until_s, self.deadlines.loop.time() + HINT_DEADLINE_S)
+            until_s = min(until_s, self._deadlines.loop.time() + HINT_DEADLINE_S)
         elif kind not in _READS:
-            self.reader.use_leader()
-        ids = StepIds(self.origin, self.reader.msisdn, self.records.clock_ms())
+            reader.use_leader()
+        ids = StepIds(self.origin, reader.msisdn, records.now_ms)
         is_payment = kind in _OF_PAYMENT
-        call = PaymentAnswers(self.reader, ids, self._shown).answer(ask) if is_payment else self._dispatch(ask, ids)
+        call = PaymentAnswers(reader, ids, self._shown).answer(ask) if is_payment else self._dispatch(ask, ids)
         try:
-            return await self.deadlines.wait(call, until_s)
+            return await self._deadlines.wait(call, until_s)
         except UnknownOutcomeError, TimeoutError:
             return Answer(NOT_APPLIED if kind in _READS else UNKNOWN)
         except NotAppliedError, InvalidRequestError:
             return Answer(NOT_APPLIED)
+        finally:
+            records.now_ms = records.clock_ms()
 
     async def _dispatch(self, ask: asks.AskOfLedger, ids: StepIds) -> Answer:
         if isinstance(ask, AskRails):
-            await self.institutions.first_call_ended.wait()
-            return self.institutions.answer
+            await self._institutions.first_call_ended.wait()
+            return self._institutions.answer
         if isinstance(ask, AskProfile):
-            return Answer("ok", profile=await self.reader.read_profile())
+            return Answer("ok", profile=await self._reader.read_profile())
         # An ID from StepIds.of depends on whether the gateway has reused the session's ID. The check also stores
         # the ID's first use, which the reads of standing orders do too.
         if isinstance(ask, asks.AskBalance | asks.AskOfStandingOrder) or (isinstance(ask, AskCall) and ask.purpose):
             ids.is_session_id_reused = await self._shown.is_session_id_reused()
         if isinstance(ask, AskCall):
-            return await calls.answer_call(self.reader.client, ids, ask)
+            return await calls.answer_call(self._reader.client, ids, ask)
         if isinstance(ask, asks.AskOfProduct):
-            return await account.answer_product(self.reader, ask)
-        return await account.answer_account(self.reader, ids, ask)
+            return await account.answer_product(self._reader, ask)
+        return await account.answer_account(self._reader, ids, ask)

@@ -15,6 +15,8 @@ from ussd_edge.menu.orders import Kind, Order
 from ussd_edge.menu.payment_texts import shown_reference
 from ussd_edge.step_ids import StepIds
 
+_KINDS = {int(one): one for one in Kind}  # Calling an enum is slow.
+
 
 async def answer_account(reader: PhoneReader, ids: StepIds, ask: asks.AskOfAccount) -> Answer:
     client, msisdn, currency = reader.client, reader.msisdn, reader.currency
@@ -109,7 +111,7 @@ def _past_payees(found: payments_pb2.Habits) -> PastPayees:
 
 
 def _past_payment(past: payments_pb2.PastPayment) -> PastPayment:
-    return PastPayment(Order(Kind(past.kind), past.payee, past.amount_minor, past.reference), past.payee_name)
+    return PastPayment(Order(_KINDS[past.kind], past.payee, past.amount_minor, past.reference), past.payee_name)
 
 
 def _payable_as(found: payments_pb2.NumberIdentity) -> tuple[tuple[Kind, str], ...]:

@@ -25,20 +25,16 @@ from ussd_edge.menu.answers import Answer, Institution, Profile, Rails
 class PhoneReader:
     """Reads and caches the ledger's data about one phone. Its methods raise KibubuError."""
 
-    __slots__ = ("_asks_leader", "_error", "_found", "client", "currency", "decided_ns", "msisdn", "payees", "profile")
+    __slots__ = ("_asks_leader", "_found", "client", "currency", "decided_ns", "error", "msisdn", "payees", "profile")
 
     def __init__(self, client: Client, msisdn: str, currency: str) -> None:
         self.client, self.msisdn, self.currency = client, msisdn, currency
         self.profile: Profile | None = None  # once it has been read
         self.payees: Sequence[payments_pb2.PastPayment] | None = None  # if they came with the profile
         self._found: payments_pb2.Profile | None = None
-        self._error: KibubuError | None = None
+        self.error: KibubuError | None = None  # a read that failed is not repeated within one step
         self._asks_leader = False
         self.decided_ns = 0  # the ledger's time of the phone's last payment or refusal that this reader has seen
-
-    def begin_step(self) -> None:
-        """A read that failed is not repeated within one step, but the next step tries again."""
-        self._error = None
 
     def use_leader(self) -> None:
         """Forget what was read and ask the leader from now on: the session has changed something, or is about to say
@@ -75,17 +71,17 @@ class PhoneReader:
         return None if self._asks_leader else await self.client.screen_reads.quote(payment)
 
     async def _read(self) -> payments_pb2.Profile:
-        if self._error is not None:
-            raise self._error
+        if self.error is not None:
+            raise self.error
         phone = payments_pb2.Phone(msisdn=self.msisdn, currency=self.currency)
         dial = None if self._asks_leader else await self.client.screen_reads.dial(phone)
         if dial is not None and _is_ordinary(found := dial.profile):
-            self.payees = dial.payees if dial.has_payees else None
+            self.payees = dial.payees[:] if dial.has_payees else None
         else:
             try:
                 found = await self.client.profile(self.msisdn, self.currency, deadline_s=limits.HINT_DEADLINE_S)
             except KibubuError as error:
-                self._error = error
+                self.error = error
                 raise
         self._found, self.profile = found, _profile_of(found)
         self.decided_ns = max(self.decided_ns, found.last_pay_time_ns)
@@ -101,6 +97,7 @@ def _is_ordinary(found: payments_pb2.Profile) -> bool:
 
 def _profile_of(found: payments_pb2.Profile) -> Profile:
     standing, paid_ns = found.standing, found.last_pay_time_ns
+    pin_state, may_register = standing.pin_state, standing.may_register
     return Profile(
         is_known=True,
         has_account=found.has_account,
@@ -108,11 +105,11 @@ def _profile_of(found: payments_pb2.Profile) -> Profile:
         is_business=found.is_business,
         has_paid=bool(paid_ns),
         paid_lately_ns=paid_ns if found.as_of_ns - paid_ns < limits.RESUME_S_MAX * 1_000_000_000 else 0,
-        is_first_pin_due=standing.pin_state == customers_pb2.PIN_STATE_FIRST_DUE,
+        is_first_pin_due=pin_state == customers_pb2.PIN_STATE_FIRST_DUE,
         is_pin_locked=found.pin_state == payments_pb2.PIN_STATE_LOCKED,
-        is_blocked=standing.pin_state == customers_pb2.PIN_STATE_BLOCKED,
-        may_register=standing.may_register,
-        id_kinds=tuple(standing.id_kinds) if standing.may_register else (),
+        is_blocked=pin_state == customers_pb2.PIN_STATE_BLOCKED,
+        may_register=may_register,
+        id_kinds=tuple(standing.id_kinds) if may_register else (),
         resets_by_id=standing.resets_by_id,
         reset_ready_ns=standing.reset_ready_time_ns,
         is_reset_ready=standing.reset_is_ready,

@@ -41,15 +41,20 @@ def _answer_of_shown(shown_quote: ShownQuote) -> Answer:
 def _quoted(quote: payments_pb2.QuotePaymentResponse) -> Answer:
     answer = Answer(quote.status_name, quote.payee_name, quote.fee_minor)
     answer.amount_minor, answer.payee_account = quote.amount_minor, quote.payee_account
-    answer.limit_minor, answer.left_minor = quote.payer_limit_minor, quote.payer_left_today_minor
+    if answer.status != "ok":
+        answer.limit_minor, answer.left_minor = quote.payer_limit_minor, quote.payer_left_today_minor
     answer.asked_name, answer.hides_name = quote.asked_name, quote.is_name_withheld
     answer.payee_number = quote.asked_number if answer.asked_name else quote.payee_number
-    answer.earlier_ns, answer.taxes = quote.earlier.pay_time_ns, taxes_of(quote.taxes)
+    answer.taxes = taxes_of(quote.taxes)
+    if quote.HasField("earlier"):
+        answer.earlier_ns = quote.earlier.pay_time_ns
     answer.request_kind, answer.request_reference = quote.request_kind, quote.request_reference
-    answer.requester_name, answer.requester_number = quote.requester_name, quote.requester_number
-    answer.borrow_minor, answer.borrow_fee_minor = quote.borrow_minor, quote.borrow_fee_minor
-    answer.borrow_daily_fee_minor = quote.borrow_daily_fee_minor
-    answer.loan = _loan(quote) if quote.borrow_terms_number else None
+    if requester_number := quote.requester_number:
+        answer.requester_name, answer.requester_number = quote.requester_name, requester_number
+    if borrow_minor := quote.borrow_minor:
+        answer.borrow_minor, answer.borrow_fee_minor = borrow_minor, quote.borrow_fee_minor
+        answer.borrow_daily_fee_minor = quote.borrow_daily_fee_minor
+        answer.loan = _loan(quote) if quote.borrow_terms_number else None
     return answer
 
 
@@ -69,7 +74,8 @@ def _answer_of(outcome: payments_pb2.Outcome, shown_quote: ShownQuote | None) ->
     answer.receipt, answer.time_ns = outcome.ended_receipt or outcome.receipt, outcome.timestamp_ns
     answer.secret, answer.institution_name = outcome.voucher_secret, outcome.institution_name
     answer.gets_minor, answer.currency = outcome.payee_amount_minor, outcome.payee_currency
-    answer.stop_s = answer.left_s = max(outcome.stop_until_ns - answer.time_ns, 0) // 1_000_000_000
+    if stop_until_ns := outcome.stop_until_ns:
+        answer.stop_s = answer.left_s = max(stop_until_ns - answer.time_ns, 0) // 1_000_000_000
     answer.until_ns, answer.wait_until_ns = outcome.allowance_until_ns or outcome.expire_time_ns, outcome.wait_until_ns
     answer.commission_minor, answer.borrow_minor = outcome.commission_minor, outcome.borrowed_minor
     answer.request_kind, answer.request_reference = outcome.request_kind, outcome.request_reference
@@ -107,9 +113,11 @@ class PaymentAnswers:
         if order.reference or order.request or order.to_currency or order.institution:
             payment.reference, payment.pay_request_number = order.reference, order.request
             payment.payee_currency, payment.institution = order.to_currency, order.institution
+        if not order.original:
+            return payment
         if len(order.original) == RECEIPT_CHARACTERS:
             payment.original_receipt = order.original
-        elif 0 < len(order.original) < RECEIPT_CHARACTERS:
+        elif len(order.original) < RECEIPT_CHARACTERS:
             payment.original_number = int(order.original)
         return payment
 
@@ -138,16 +146,21 @@ class PaymentAnswers:
 
     async def _pay(self, ask: asks.AskPay | asks.AskAnswerChallenge, *, pin: str = "", answer: str = "") -> Answer:
         order, step, offer = ask.order, ask.step, ask.offer
-        request = payments_pb2.MakePaymentRequest(pin=pin, secret=order.secret, answer=answer)
+        request = payments_pb2.MakePaymentRequest(pin=pin)
+        if order.secret or answer:  # Setting a field costs as much if its value is empty.
+            request.secret, request.answer = order.secret, answer
         payment = self._filled(request.payment, order)
         payment.payment_id = self._ids.of_payment(order, step)
         payment.question_max = payments_pb2.QUESTION_ID_DIGITS
-        payment.save_biller = order.kind is Kind.PAY_BILL
+        if order.kind is Kind.PAY_BILL:
+            payment.save_biller = True
         shown_quote = await self._shown.quote(ask.screen, purpose_of(order)) if order.needs_quote else None
         if shown_quote is not None:
             payment.quote = shown_quote.sealed_quote
         if offer is not None:  # without an offer, the confirmation of a duplicate could not be remembered
-            payment.refuse_repeat, payment.again, payment.as_of_ns = True, bool(offer.earlier_ns), offer.earlier_ns
+            payment.refuse_repeat = True
+            if offer.earlier_ns:
+                payment.again, payment.as_of_ns = True, offer.earlier_ns
             if offer.fee_minor is not None and not order.to_currency:
                 payment.quoted_fee_minor, payment.quoted_payee_account = offer.fee_minor, offer.payee_account
             if offer.borrow_minor:

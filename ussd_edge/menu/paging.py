@@ -7,14 +7,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
 from functools import lru_cache
 
 from msgspec import Struct
 
 from ussd_edge.menu.fields import CHOICE, Field
 from ussd_edge.menu.marks import Input
-from ussd_edge.septets import SCREEN_SEPTETS_MAX, length, shortened
+from ussd_edge.septets import SCREEN_SEPTETS_MAX, is_basic, length, shortened
 
 NEXT = "98"
 _UNBROKEN_SEPTETS_MAX = 60  # list lines are shorter than this, and are never split
@@ -33,29 +32,33 @@ class View(Struct, frozen=True, gc=False):
     takes_next: bool = False  # 98 is a valid input here, such as an amount, so it cannot turn a page
 
 
-@dataclass(slots=True)
-class Screen:
+class Screen(Struct, gc=False):
     text: str
     ends: bool
     outcome: str  # for the metrics: "continue", or how the session ended
-    path: tuple[Input, ...] = field(default=(), compare=False)  # the inputs that led here, without PINs
+    path: tuple[Input, ...] = ()  # the inputs that led here, without PINs
     language: str = ""
     depth: int = 0  # how many inputs would be lost if the session dropped
     recap: str = ""  # says at the next dial whether money moved
-    expected: Field = field(default=CHOICE, compare=False)  # the next input's field, set only for session_position.py
+    expected: Field = CHOICE  # the next input's field, set only for session_position.py
+    page: str = ""  # the text as `pages` returned it, which need not be measured again
 
     @property
     def fitted(self) -> str:
         """The text in the GSM alphabet, cut to the size of one screen."""
-        return shortened(self.text, SCREEN_SEPTETS_MAX)
+        return self.text if self.text is self.page else shortened(self.text, SCREEN_SEPTETS_MAX)
 
 
-@lru_cache(maxsize=256)  # menus are the same for every phone, and a step often measures its screen twice
 def pages(view: View, more: str, septets_max: int) -> Sequence[str]:
     """Return the pages of a view, at least one. The key for the main menu is left out where that saves a page."""
     whole = "\n".join(filter(None, (*view.lines, view.prompt, *view.keys)))
-    if len(whole) <= septets_max and "\n\n" not in f"\n{whole}\n" and length(whole) <= septets_max:
+    if len(whole) <= septets_max and "\n\n" not in f"\n{whole}\n" and is_basic(whole):
         return (whole,)
+    return _fitted_pages(view, more, septets_max)
+
+
+@lru_cache(maxsize=256)  # long menus are the same for every phone, and a step often measures its screen twice
+def _fitted_pages(view: View, more: str, septets_max: int) -> Sequence[str]:
     lines = [line for text in view.lines for line in text.split("\n") if line]
     prompt = [view.prompt] if view.prompt else []
     for keys in (view.keys, view.keys[:1]):

@@ -246,8 +246,9 @@ def _ending(state: MenuState, order: Order, answer: Answer) -> InputResult:
     if status in answers.UNANSWERED:  # an earlier request with the same ID may have paid
         return state.end(texts.NOT_KNOWN if status == UNKNOWN else texts.NOT_TAKEN, status)
     if payment_texts.is_done(order, answer):
-        text, status = payment_texts.done(words, order, answer), "ok"
-    elif status == "reversal_is_reserved":
+        text, recap = payment_texts.done(words, order, answer)
+        return InputResult(text, outcome="ok", recap=recap)
+    if status == "reversal_is_reserved":
         answer = replace(answer, asked_name=state.offer.asked_name if state.offer else "")
         text = payment_texts.asked_back(words, order, answer)
     else:

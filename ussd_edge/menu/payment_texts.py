@@ -54,6 +54,8 @@ _DONE_BEFORE = _DONE | {
     Kind.CASH_OUT: N_("You withdrew {amount} from {name}."),
     Kind.REDEEM_VOUCHER: N_("Voucher {original} of {amount} was accepted."),
 }
+_IN_CASH = frozenset(_DONE.values()) - frozenset(_DONE_BEFORE.values())
+_LAST_PAYMENT = N_("Last payment ({time}):")
 _CONFIRM = {
     Kind.SEND_MONEY: N_("Send {amount} to {name}?"),
     Kind.PAY_TILL: N_("Pay {amount} to {name}?"),
@@ -196,10 +198,13 @@ def is_done(order: Order, answer: Answer) -> bool:
     return answer.status == "ok" or (answer.status == "voucher_waits" and order.kind is Kind.SEND_TO_UNREGISTERED)
 
 
-def done(words: Words, order: Order, answer: Answer) -> str:
+def done(words: Words, order: Order, answer: Answer) -> tuple[str, str]:
+    """Return the result of a payment that was made, and its recap."""
     if answer.status == "voucher_waits" and not answer.secret:
-        return f"{about(words, _VOUCHER_MADE, order, answer)} {answer.receipt}"
-    plain, parts = words.currency.plain, [about(words, _template(_DONE, _TAKEN_BACK, order, answer), order, answer)]
+        recap = recap_of(words, order, answer)
+        return f"{recap} {answer.receipt}", recap
+    template = _template(_DONE, _TAKEN_BACK, order, answer)
+    plain, parts = words.currency.plain, [about(words, template, order, answer)]
     if answer.wait_until_ns:
         parts.append(_usable_from(words, answer))
     if answer.fee_minor:
@@ -213,7 +218,9 @@ def done(words: Words, order: Order, answer: Answer) -> str:
         parts.append(words.say(N_("Borrowed {amount}."), amount=plain(answer.borrow_minor)))
     elif not answer.hides_balance:
         parts.append(words.say(texts.BALANCE_AFTER, balance=plain(answer.balance_minor)))
-    return " ".join([*parts, answer.receipt]).rstrip()
+    recap = recap_of(words, order, answer, "" if template in _IN_CASH else parts[0])
+    parts.append(answer.receipt)
+    return " ".join(parts).rstrip(), recap
 
 
 def asked_back(words: Words, order: Order, answer: Answer) -> str:
@@ -222,10 +229,11 @@ def asked_back(words: Words, order: Order, answer: Answer) -> str:
     return about(words, _ASKED_BACK, order, answer, name=answer.asked_name, day=words.day(answer.until_ns))
 
 
-def recap_of(words: Words, order: Order, answer: Answer) -> str:
+def recap_of(words: Words, order: Order, answer: Answer, what: str = "") -> str:
     """Return the recap of a result that the phone may have missed.
 
-    It contains no balance and no withdrawal code, because the next caller has not entered a PIN.
+    It contains no balance and no withdrawal code, because the next caller has not entered a PIN. `what` is the
+    sentence about a payment that was made, if the caller already has it.
     """
     if answer.status == "voucher_waits":
         return about(words, _VOUCHER_MADE, order, answer)
@@ -238,8 +246,8 @@ def recap_of(words: Words, order: Order, answer: Answer) -> str:
         if not order.payee:
             return reason
         return f"{about(words, NOT_PAID_TO, order, answer)} {reason}".replace(f" {words(texts.NOT_PAID)}", "")
-    when = words.say(N_("Last payment ({time}):"), time=words.time(answer.time_ns))
-    what = about(words, _template(_DONE_BEFORE, _TAKEN_BACK, order, answer), order, answer)
+    when = words.say(_LAST_PAYMENT, time=words.time(answer.time_ns))
+    what = what or about(words, _template(_DONE_BEFORE, _TAKEN_BACK, order, answer), order, answer)
     return f"{when} {what} {answer.receipt}".rstrip()
 
 

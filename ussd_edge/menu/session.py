@@ -19,7 +19,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping, Sequence
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from kibubu_client.currencies import Currency
@@ -32,6 +31,7 @@ from ussd_edge.menu import (
     journeys,
     listings,
     menus,
+    paging,
     paying,
     quoting,
     save_and_borrow,
@@ -92,12 +92,12 @@ def has_pin(dialled: Sequence[str], currency: Currency, layout: Layout) -> bool:
     return known is None or any(fields.OLD_PIN.accepts(one.strip(), currency) for one in dialled[len(known) :])
 
 
-class Progress(Struct, gc=False):
+class Progress:
     """The state of the menu after some inputs, if no later input can change it. It holds no PIN: the inputs are
     recognised by a hash that is keyed for this process."""
 
     _state: MenuState | None = None
-    _hash: int = 0
+    _hash = 0
 
     def save(self, state: MenuState) -> None:
         self._state = replace(state, inputs=(), path=state.path.copy())
@@ -114,11 +114,11 @@ class Progress(Struct, gc=False):
 
 
 def run_menu(
-    inputs: Sequence[Input], phone: Phone, *, is_resumed: bool = False, progress: Progress | None = None
+    inputs: Sequence[Input], phone: Phone, is_resumed: bool = False, progress: Progress | None = None
 ) -> Asking[Screen]:
     """Return the screen for these inputs. The generator yields the queries that must be answered first."""
     state = yield from read_inputs(inputs, phone, is_resumed, progress)
-    return screen_of(state, (yield from _view(state)))
+    return screen_of(state, (yield from view_of(state)))
 
 
 def read_inputs(
@@ -151,20 +151,24 @@ def read_inputs(
 
 
 def screen_of(state: MenuState, view: View) -> Screen:
-    pages, page = state.pages(view), state.page
-    if view.ends:
+    pages, page = paging.pages(view, state.words.more, state.phone.septets_max), state.page
+    outcome, ends, depth, recap, expected = view.outcome, view.ends, 0, "", fields.CHOICE
+    if ends:
         page = min(page, len(pages) - 1)
-    elif page and len(pages) == 1 and not state.notice:
-        pages = state.pages(replace(view, lines=(state.words.complaint(state.place.field.complaint), *view.lines)))
-        page -= 1
-    page %= len(pages)
-    if view.ends:
-        outcome, recap = "continue" if page else view.outcome, _recap(state)
-        return Screen(pages[page], page == len(pages) - 1, outcome, tuple(state.path), state.language, 0, recap)
-    expected = _expected(state) if state.phone.repeats_need_zero else fields.CHOICE
-    return Screen(
-        pages[page], False, view.outcome, tuple(state.path), state.language, _depth(state), _recap(state), expected
-    )
+        outcome, ends, recap = "continue" if page else outcome, page == len(pages) - 1, _recap(state)
+    else:
+        if page and len(pages) == 1 and not state.notice:
+            complaint = state.words.complaint(state.place.field.complaint)
+            pages, page = state.pages(replace(view, lines=(complaint, *view.lines))), page - 1
+        if state.permit or state.ending is not None:
+            recap = _recap(state)
+        # A balance enquiry is not worth resuming. Choosing a new PIN is never resumed: somebody else may dial next.
+        if (state.place.given or state.place.field is fields.OLD_PIN) and not state.permit:
+            depth = len(state.accepted)
+        if state.phone.repeats_need_zero:
+            expected = _expected(state)
+    text = pages[page % len(pages)]
+    return Screen(text, ends, outcome, tuple(state.path), state.language, depth, recap, expected, text)
 
 
 def _expected(state: MenuState) -> fields.Field:
@@ -179,17 +183,8 @@ def _recap(state: MenuState) -> str:
     return state.words(texts.NOT_PAID) if state.permit and state.order() else ""
 
 
-def _depth(state: MenuState) -> int:
-    """Return how many inputs would be lost if the session dropped here, or 0 if it is not to be resumed.
-
-    Choosing a new PIN is never resumed, because somebody else may dial next.
-    """
-    is_under_way = state.place.given or state.place.field is fields.OLD_PIN  # a balance enquiry is not worth resuming
-    return len(state.accepted) if is_under_way and not state.permit else 0
-
-
 def _read(state: MenuState, raw: Input) -> Asking[None]:
-    text, page, state.page, state.paid = text_of(raw), state.page, 0, None
+    text, page, state.page, state.paid = raw.strip() if isinstance(raw, str) else "", state.page, 0, None
     is_last = state.place.is_last
     order = None if state.permit or not is_last else (yield from quoting.shown_order(state))
     if state.phone.repeats_need_zero and _ZERO_AND_PIN.fullmatch(text) and _expected(state) is fields.PIN:
@@ -320,7 +315,7 @@ def _refuse_continue(state: MenuState) -> Asking[None]:
         state.follow(state.lost())
 
 
-def _view(state: MenuState) -> Asking[View]:
+def view_of(state: MenuState) -> Asking[View]:
     place = state.place
     if state.ending is not None:
         return last_view(state.ending.text, state.ending.outcome)
@@ -344,7 +339,7 @@ def _view(state: MenuState) -> Asking[View]:
         return (yield from listings.view(state))
     if place.node in fraud_reports.JOURNEYS:
         return (yield from fraud_reports.view(state))
-    barred = yield from menus.barred(state)
+    barred = None if place.given else (yield from menus.barred(state))  # Only a journey's first screen bars it.
     return barred or ((yield from services.view(state)) if place.is_last else state.asking(place.field, state.notice))
 
 

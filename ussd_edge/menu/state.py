@@ -18,7 +18,7 @@ from ussd_edge.menu.orders import Order
 from ussd_edge.menu.paging import NEXT, View, pages
 from ussd_edge.menu.refusals import refused
 from ussd_edge.menu.words import Words
-from ussd_edge.septets import SCREEN_SEPTETS_MAX
+from ussd_edge.septets import SCREEN_SEPTETS_MAX, is_basic
 
 BACK, HOME = "0", "00"
 CONTINUE = "99"  # continues or stops a payment; nobody presses it by habit
@@ -170,7 +170,10 @@ class MenuState(Struct, gc=False):
         return self.offer
 
     def continues_after(self, result: InputResult) -> bool:
-        return not result.outcome or len(self.pages(last_view(result.text, result.outcome))) > 1
+        text = result.text
+        if not result.outcome or (len(text) <= self.phone.septets_max and is_basic(text)):
+            return not result.outcome
+        return len(self.pages(last_view(text, result.outcome))) > 1
 
     # --- endings ----------------------------------------------------------------------------------------------------
 

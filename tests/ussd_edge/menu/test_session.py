@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from kibubu.payments.v1.payments_pb2 import BlockAccountRequest, ChangePinRequest, RecentPayment, RequestPaymentRequest
+from msgspec import structs
 
 from node.ledger.statuses import PaymentStatus
 from tests.ussd_edge.phone import KES, OWN_NUMBER, PIN, RECEIPT, Memory, SmallLedger, screen
@@ -26,6 +27,7 @@ from ussd_edge.menu.asks import (
 from ussd_edge.menu.identity import MUST_CHANGE_PIN
 from ussd_edge.menu.marks import Input, WrongPin
 from ussd_edge.menu.orders import Kind, Order
+from ussd_edge.menu.paging import Screen
 from ussd_edge.menu.quoting import OF_AMOUNT
 from ussd_edge.menu.refusals import refused as refusal
 from ussd_edge.menu.session import dialled_inputs
@@ -74,6 +76,10 @@ def pin_in(ask: Ask) -> str | None:
     return request.pin if isinstance(request, AskPay | AskBalance | ChangePinRequest | BlockAccountRequest) else None
 
 
+def without_path(shown: Screen) -> Screen:
+    return structs.replace(shown, path=())
+
+
 class Recorder:
     """Keeps what was asked; answers as the small ledger."""
 
@@ -94,12 +100,12 @@ class Recorder:
 def test_back_and_home_work_at_every_place(name: str, depth: int) -> None:
     so_far, recorder = JOURNEYS[name][:depth], Recorder()
     home = screen([], recorder)
-    assert screen([*so_far, "00"], recorder) == home
+    assert without_path(screen([*so_far, "00"], recorder)) == home
     back = screen([*so_far, "0"], recorder)
     if depth == 0:
         assert (back.text, back.ends) == ("Thank you for using Kibubu.", True)
     else:
-        assert back == screen(so_far[:-1], recorder)
+        assert without_path(back) == without_path(screen(so_far[:-1], recorder))
         # What was taken back may be given again, and the journey ends as if nothing had been.
         assert screen([*so_far, "0", *JOURNEYS[name][depth - 1 :]], SmallLedger()).outcome == "ok"
     assert screen([*so_far, "00", *JOURNEYS[name]], SmallLedger()).outcome == "ok"
@@ -128,7 +134,7 @@ def test_what_waits_is_listed_and_refused_without_a_pin() -> None:
         "Payment requests\n7: 400.00 Mama Mboga\n5: 1,200.00 Kibubu Power\nEnter a number from the list"
     )
     assert screen(["9", "4", "7"], recorder).text.startswith("Decline request 7?\n7: 400.00 Mama Mboga\n1 Yes\n0 Back")
-    assert screen(["9", "4", "7", "0"], recorder) == listed
+    assert without_path(screen(["9", "4", "7", "0"], recorder)) == without_path(listed)
     assert screen(["9", "4", "7", "2"], recorder).text.startswith(texts.NOT_A_CHOICE)
     assert not any(isinstance(ask, AskDeclineRequest) for ask in recorder.asks)
     done = screen(["9", "4", "7", "1"], recorder)
