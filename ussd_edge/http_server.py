@@ -4,8 +4,8 @@ A session is five small requests, so the server's own cost matters: ASGI under u
 each. This server reads whole requests, answers those of one connection in order, and logs nothing about them, because
 they contain PINs.
 
-A gateway's requests have only a few distinct heads, which differ in their Content-Length. The server briefly caches
-what the parser found in a head, and does not parse the same bytes again.
+The heads of many gateways' requests differ only in their Content-Length. The server briefly caches what the parser
+found in a head, and does not parse the same bytes again. Heads with a signature or a request ID gain nothing from that.
 
 A client that keeps the server waiting is disconnected after a fixed time, however many bytes it sends meanwhile. At the
 connection limit, the connection that has been idle for longest is closed.

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, cast
 
 STAGES_IN_ITERATION_MAX = 32  # so that a coroutine that polls with `asyncio.sleep(0)` cannot block the loop
+# `asyncio.current_task` has no public setter. Python 3.14 and 3.15 have this private one.
 _set_current_task = asyncio.tasks._swap_current_task  # type: ignore[attr-defined]
 
 

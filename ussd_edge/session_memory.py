@@ -143,13 +143,13 @@ class DroppedSessions:
     async def remember(self, msisdn: str, origin: Origin, screen: Screen) -> None:
         records, path, outcome = self._records, screen.path, screen.outcome
         if outcome == PROCESSING and screen.ends:  # the next dial asks the ledger whether it was delivered
-            stored = StoredSession(origin, path[:-1], records.now_ms, tried=True)
+            stored = StoredSession(origin, path[:-1], records.clock_ms(), tried=True)
         elif screen.recap:  # an edge of an earlier release ignores `recap` and uses the path
-            stored = StoredSession(origin, path[:-1] if screen.ends else (), records.now_ms, recap=screen.recap)
+            stored = StoredSession(origin, path[:-1] if screen.ends else (), records.clock_ms(), recap=screen.recap)
         elif screen.depth:
-            stored = StoredSession(origin, path, records.now_ms)
+            stored = StoredSession(origin, path, records.clock_ms())
         elif outcome == UNKNOWN and not stoppable_s(path[:-1]):
-            stored = StoredSession(origin, path[:-1], records.now_ms, tried=True)
+            stored = StoredSession(origin, path[:-1], records.clock_ms(), tried=True)
         elif outcome in _UNDECIDED_OUTCOMES:
             return
         else:

@@ -18,8 +18,7 @@ import asyncio
 import contextlib
 import secrets
 from collections import OrderedDict
-from collections.abc import Awaitable, Generator, Mapping
-from typing import Any
+from collections.abc import Awaitable, Mapping
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -36,7 +35,7 @@ from ussd_edge.menu import fields, resuming, texts
 from ussd_edge.menu.answers import MAY_BE_STOPPED, SESSION_LOST
 from ussd_edge.menu.marks import Input, Mark, WrongPin, stoppable_s, text_of
 from ussd_edge.menu.paging import Screen
-from ussd_edge.menu.session import Progress, dialled_inputs, has_pin, read_inputs, run_menu, screen_of, view_of
+from ussd_edge.menu.session import Progress, dialled_inputs, has_pin, run_menu, run_menu_in_stages
 from ussd_edge.menu.state import CONTINUE, Phone
 from ussd_edge.menu.words import Words
 from ussd_edge.session_memory import DroppedSessions
@@ -120,14 +119,13 @@ class Steps:
             return call.fallback(), ""
 
     async def _answer_step(self, call: _Call) -> tuple[Screen, str]:
-        step, records = call.step, self._records
-        records.now_ms = records.clock_ms()
+        step = call.step
         cached = self._cache.pop(call.context, None)  # so two concurrent steps of a session never share it
         sends_path = step.phase is _PATH
         try:
             if (
                 cached is None
-                or cached.until_ms < records.now_ms
+                or cached.until_ms < self._clock_ms()
                 or (not step.inputs if sends_path else step.tail is not None)
             ):
                 cached = await self._read_phone(call.gateway, step)
@@ -173,11 +171,10 @@ class Steps:
         return screen, ""
 
     async def _read_phone(self, gateway: Gateway, step: Step) -> _Cached:
-        reader, records = PhoneReader(self._client, step.msisdn, self._currency.letters), self._records
+        reader = PhoneReader(self._client, step.msisdn, self._currency.letters)
         language = await self._languages.language_of(reader)
         phone = Phone(step.msisdn, self._words_of, language, gateway.screen_septets_max, gateway.repeats_are_ambiguous)
-        records.now_ms = records.clock_ms()
-        return _Cached(reader, phone, records.now_ms + LIVE_SESSION_MS_MAX)
+        return _Cached(reader, phone, self._clock_ms() + LIVE_SESSION_MS_MAX)
 
     # --- finding the session ----------------------------------------------------------------------------------------
 
@@ -250,7 +247,7 @@ class Steps:
         try:
             stored = await self._records.get(call.context, StoredSession, SHOWN_SCREEN_S_MAX)
             # An older record is from an earlier session with the same ID. A dial counts as a retry only briefly.
-            if stored is not None and self._records.now_ms - stored.at_ms <= (
+            if stored is not None and self._clock_ms() - stored.at_ms <= (
                 SESSION_S_MAX * 1_000 if step.inputs or stored.origin.begun_ms == UNIQUE_ID_MS else RETRY_MS_MAX
             ):
                 if stored.decided_inputs and self._may_begin_again(stored, step):
@@ -365,9 +362,9 @@ class Steps:
         if answers is None or (answers.origin is not place.origin and answers.origin != place.origin):
             answers, cached.progress = self._answers(cached, place.origin), Progress()
             cached.answers = answers
-        if call.step.phase is _PATH:
-            return answers.run(_menu_in_stages(place, cached), call.until_s, in_stages=True)
-        return answers.run(run_menu(place.inputs, cached.phone, place.is_resumed, cached.progress), call.until_s)
+        run = run_menu_in_stages if (in_stages := call.step.phase is _PATH) else run_menu
+        asking = run(place.inputs, cached.phone, place.is_resumed, cached.progress)
+        return answers.run(asking, call.until_s, in_stages=in_stages)
 
     async def _first_screen(
         self, place: SessionPosition, dropped: DroppedSession, cached: _Cached, call: _Call
@@ -446,16 +443,6 @@ class Steps:
         if screen.path and type(screen.path[-1]) is WrongPin and not (call.is_input_ignored or place.is_repeated):
             wrong_pins = (*wrong_pins, digest)
         return LastInput(digest, takes_zero, doubt, wrong_pins)
-
-
-def _menu_in_stages(place: SessionPosition, cached: _Cached) -> Generator[Any, Any, Screen]:
-    """Do what `run_menu` does, with a pause between its parts."""
-    state = yield from read_inputs(place.inputs, cached.phone, place.is_resumed, cached.progress)
-    if place.inputs and state.ending is None:
-        yield None
-    view = yield from view_of(state)
-    yield None
-    return screen_of(state, view)
 
 
 def _origin_of(gateway: Gateway, step: Step, earlier: StoredSession | None, decided_ns: int) -> Origin:

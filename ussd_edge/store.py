@@ -105,12 +105,11 @@ class Records:
     Their formats are shared with edges of earlier releases (sessions.py).
 
     Every method may raise StoreDownError. A record expires after the `seconds` that it was stored for, and a reader may
-    set a lower maximum age. `clock_ms` returns the wall-clock time. `now_ms` is a recent reading of it, which a step
-    renews when it begins and after it has waited for the ledger.
+    set a lower maximum age. `clock_ms` returns the wall-clock time.
     """
 
     def __init__(self, store: SessionStore, sealer: Sealer, clock_ms: Callable[[], int]) -> None:
-        self.store, self.sealer, self.clock_ms, self.now_ms = store, sealer, clock_ms, clock_ms()
+        self.store, self.sealer, self.clock_ms = store, sealer, clock_ms
 
     async def get(self, context: Context, kind: type[Value], age_s_max: int) -> Value | None:
         value: Value | None = self._decoded(await self.store.get(store_key(*context)), context, kind, age_s_max)
@@ -174,11 +173,11 @@ class _EmbeddedRecords(Records):
         if (kept := self._kept.get(context)) is None:
             return None
         at_ms, seconds, value = kept
-        return value if self.now_ms - at_ms <= (seconds if seconds < age_s_max else age_s_max) * 1_000 else None
+        return value if self.clock_ms() - at_ms <= (seconds if seconds < age_s_max else age_s_max) * 1_000 else None
 
     async def put(self, context: Context, value: object, seconds: int) -> None:
         kept = self._kept
-        kept[context] = self.now_ms, seconds, value
+        kept[context] = self.clock_ms(), seconds, value
         kept.move_to_end(context)
         if len(kept) > self._kept_max:
             kept.popitem(last=False)

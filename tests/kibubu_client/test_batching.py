@@ -35,6 +35,14 @@ async def turns(count: int = 5) -> None:
         await asyncio.sleep(0)
 
 
+async def test_a_batch_is_sent_in_the_iteration_that_flushes_it() -> None:
+    sender = Sender()
+    answer = batcher(sender).submit(1)
+    await turns(1)
+    assert sender.batches == [[1]]
+    assert await answer == "answer 1"
+
+
 async def test_what_comes_together_shares_a_call() -> None:
     sender = Sender()
     joined = batcher(sender)

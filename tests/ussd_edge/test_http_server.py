@@ -115,6 +115,26 @@ async def test_a_cached_head_frames_requests_as_the_parser_does(pieces, bodies):
     assert [one.body for one in site.requests[1:]] == bodies
 
 
+async def test_a_cached_head_gets_its_own_connections_address_and_waits_for_the_earlier_answer():
+    async with served(request_s=3_600) as site:
+        reader, _ = await site.connect(POST % b"a" + b"a=1")
+        await reader.readuntil(b"/a")
+        (first,) = site.server.connections
+        reader, writer = await asyncio.open_connection("127.0.0.1", site.port, local_addr=("127.0.0.2", 0))
+        site.writers.append(writer)
+        writer.write(POST % b"a" + b"b=2")
+        await reader.readuntil(b"/a")
+        assert site.requests[1].headers is site.requests[0].headers  # so the parser did not run
+        assert [one.address for one in site.requests] == ["127.0.0.1", "127.0.0.2"]
+        (second,) = site.server.connections - {first}
+        second.data_received(GET % b"slow")
+        second.data_received(POST % b"a" + b"c=3")
+        await site.until(lambda: len(site.requests) > 2)
+        assert [one.path for one in site.requests[2:]] == ["/slow"]
+        site.gate.set()
+        assert b"/slow" in await reader.readuntil(b"/a")
+
+
 @pytest.mark.parametrize(
     "sent",
     [

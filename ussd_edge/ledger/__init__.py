@@ -136,7 +136,7 @@ class LedgerAnswers:
             until_s = min(until_s, self._deadlines.loop.time() + HINT_DEADLINE_S)
         elif kind not in _READS:
             reader.use_leader()
-        ids = StepIds(self.origin, reader.msisdn, records.now_ms)
+        ids = StepIds(self.origin, reader.msisdn, records.clock_ms())
         is_payment = kind in _OF_PAYMENT
         call = PaymentAnswers(reader, ids, self._shown).answer(ask) if is_payment else self._dispatch(ask, ids)
         try:
@@ -145,8 +145,6 @@ class LedgerAnswers:
             return Answer(NOT_APPLIED if kind in _READS else UNKNOWN)
         except NotAppliedError, InvalidRequestError:
             return Answer(NOT_APPLIED)
-        finally:
-            records.now_ms = records.clock_ms()
 
     async def _dispatch(self, ask: asks.AskOfLedger, ids: StepIds) -> Answer:
         if isinstance(ask, AskRails):

@@ -147,7 +147,7 @@ class PaymentAnswers:
     async def _pay(self, ask: asks.AskPay | asks.AskAnswerChallenge, *, pin: str = "", answer: str = "") -> Answer:
         order, step, offer = ask.order, ask.step, ask.offer
         request = payments_pb2.MakePaymentRequest(pin=pin)
-        if order.secret or answer:  # Setting a field costs as much if its value is empty.
+        if order.secret or answer:  # Setting a field costs the same even if its value is empty.
             request.secret, request.answer = order.secret, answer
         payment = self._filled(request.payment, order)
         payment.payment_id = self._ids.of_payment(order, step)

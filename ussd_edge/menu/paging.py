@@ -41,12 +41,12 @@ class Screen(Struct, gc=False):
     depth: int = 0  # how many inputs would be lost if the session dropped
     recap: str = ""  # says at the next dial whether money moved
     expected: Field = CHOICE  # the next input's field, set only for session_position.py
-    page: str = ""  # the text as `pages` returned it, which need not be measured again
+    measured_text: str = ""  # the text as `pages` returned it, which need not be measured again
 
     @property
     def fitted(self) -> str:
         """The text in the GSM alphabet, cut to the size of one screen."""
-        return self.text if self.text is self.page else shortened(self.text, SCREEN_SEPTETS_MAX)
+        return self.text if self.text is self.measured_text else shortened(self.text, SCREEN_SEPTETS_MAX)
 
 
 def pages(view: View, more: str, septets_max: int) -> Sequence[str]:

@@ -54,7 +54,7 @@ _DONE_BEFORE = _DONE | {
     Kind.CASH_OUT: N_("You withdrew {amount} from {name}."),
     Kind.REDEEM_VOUCHER: N_("Voucher {original} of {amount} was accepted."),
 }
-_IN_CASH = frozenset(_DONE.values()) - frozenset(_DONE_BEFORE.values())
+_NOT_FOR_RECAP = frozenset(_DONE.values()) - frozenset(_DONE_BEFORE.values())
 _LAST_PAYMENT = N_("Last payment ({time}):")
 _CONFIRM = {
     Kind.SEND_MONEY: N_("Send {amount} to {name}?"),
@@ -218,7 +218,7 @@ def done(words: Words, order: Order, answer: Answer) -> tuple[str, str]:
         parts.append(words.say(N_("Borrowed {amount}."), amount=plain(answer.borrow_minor)))
     elif not answer.hides_balance:
         parts.append(words.say(texts.BALANCE_AFTER, balance=plain(answer.balance_minor)))
-    recap = recap_of(words, order, answer, "" if template in _IN_CASH else parts[0])
+    recap = recap_of(words, order, answer, "" if template in _NOT_FOR_RECAP else parts[0])
     parts.append(answer.receipt)
     return " ".join(parts).rstrip(), recap
 

@@ -17,7 +17,8 @@ that send only the last input.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Generator, Mapping, Sequence
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -118,7 +119,19 @@ def run_menu(
 ) -> Asking[Screen]:
     """Return the screen for these inputs. The generator yields the queries that must be answered first."""
     state = yield from read_inputs(inputs, phone, is_resumed, progress)
-    return screen_of(state, (yield from view_of(state)))
+    return screen_of(state, (yield from _view(state)))
+
+
+def run_menu_in_stages(
+    inputs: Sequence[Input], phone: Phone, is_resumed: bool, progress: Progress | None
+) -> Generator[Any, Any, Screen]:
+    """Do what `run_menu` does, and also yield None between its parts, where the caller may pause."""
+    state = yield from read_inputs(inputs, phone, is_resumed, progress)
+    if inputs and state.ending is None:
+        yield None
+    view = yield from _view(state)
+    yield None
+    return screen_of(state, view)
 
 
 def read_inputs(
@@ -315,7 +328,7 @@ def _refuse_continue(state: MenuState) -> Asking[None]:
         state.follow(state.lost())
 
 
-def view_of(state: MenuState) -> Asking[View]:
+def _view(state: MenuState) -> Asking[View]:
     place = state.place
     if state.ending is not None:
         return last_view(state.ending.text, state.ending.outcome)
@@ -339,7 +352,7 @@ def view_of(state: MenuState) -> Asking[View]:
         return (yield from listings.view(state))
     if place.node in fraud_reports.JOURNEYS:
         return (yield from fraud_reports.view(state))
-    barred = None if place.given else (yield from menus.barred(state))  # Only a journey's first screen bars it.
+    barred = None if place.given else (yield from menus.barred(state))  # This saves a call on later screens.
     return barred or ((yield from services.view(state)) if place.is_last else state.asking(place.field, state.notice))
 
 
