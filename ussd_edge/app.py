@@ -43,7 +43,8 @@ from ussd_edge.gateways.interface import (
     Step,
 )
 from ussd_edge.guard import Access, ForbiddenError, Refusal, admitted
-from ussd_edge.http_server import Request, Response
+from ussd_edge.http_response import Response
+from ussd_edge.http_server import Request
 from ussd_edge.ledger.caches import InstitutionCache
 from ussd_edge.lockstep import NEXT_STAGE
 from ussd_edge.menu import texts

@@ -29,16 +29,15 @@ import httptools
 from msgspec import Struct
 
 from kibubu_shared.process.http import HEAD_BYTES_MAX, KEEP_ALIVE_S, REQUEST_S, STOP_S
+from ussd_edge.http_response import Headers, Response
 from ussd_edge.limits import BODY_BYTES_MAX, CONNECTIONS_MAX
 from ussd_edge.lockstep import Lockstep, LockstepTask
 
-PLAIN_TEXT = b"text/plain; charset=utf-8"
 _REQUEST_BYTES_MAX = HEAD_BYTES_MAX + 2 * BODY_BYTES_MAX  # with the framing and trailers of a chunked body
 _CHECKS_PER_TIMEOUT = 10
 CACHED_HEADS_MAX, _CACHED_HEAD_BYTES_MAX = 256, 2_048
 _STATUS_LINES = {one.value: f"HTTP/1.1 {one.value} {one.phrase}\r\n".encode() for one in HTTPStatus}
 _log = logging.getLogger("kibubu.ussd")
-type Headers = tuple[tuple[bytes, bytes], ...]
 
 
 class Request(Struct, frozen=True, gc=False):
@@ -49,13 +48,6 @@ class Request(Struct, frozen=True, gc=False):
     body: bytes | None  # None if it is larger than BODY_BYTES_MAX
     address: str
     certificate: bytes = b""  # the client's, in DER, as the TLS handshake verified it
-
-
-class Response(Struct, frozen=True, gc=False):
-    status: int
-    body: bytes
-    headers: Headers = ()
-    content_type: bytes = PLAIN_TEXT
 
 
 type _Head = tuple[int, str, str, Mapping[bytes, bytes]]  # the body's length, the method, the path and the headers

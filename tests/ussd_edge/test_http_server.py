@@ -10,7 +10,8 @@ import pytest
 import uvloop
 
 from kibubu_shared.process.http import HEAD_BYTES_MAX
-from ussd_edge.http_server import CACHED_HEADS_MAX, HttpServer, Response
+from ussd_edge.http_response import Response
+from ussd_edge.http_server import CACHED_HEADS_MAX, HttpServer
 from ussd_edge.limits import BODY_BYTES_MAX
 
 GET = b"GET /%b HTTP/1.1\r\nHost: edge\r\n\r\n"

@@ -11,7 +11,7 @@ from functools import lru_cache
 
 from ussd_edge.gateways.fields import choice_of, form_fields, msisdn_of, needed, session_of, split_path
 from ussd_edge.gateways.interface import Gateway, HttpCall, NoSuchPathError, OutgoingScreen, Phase, Step
-from ussd_edge.http_server import Response
+from ussd_edge.http_response import Response
 from ussd_edge.limits import LIVE_SESSIONS_MAX
 
 _UNIQUE = re.compile(r"ATUid_[0-9a-f]{32}", re.ASCII)

@@ -8,7 +8,7 @@ from kibubu_client.operator import current_operator
 from ussd_edge.gateways import fields, interface
 from ussd_edge.gateways.fields import input_of, json_fields, json_reply, msisdn_of, session_of, tail_of
 from ussd_edge.gateways.interface import BadRequestError, Gateway, HttpCall, OutgoingScreen, Phase, Step
-from ussd_edge.http_server import Response
+from ussd_edge.http_response import Response
 from ussd_edge.limits import TOKEN_CHARACTERS_MAX
 
 

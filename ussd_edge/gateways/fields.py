@@ -14,7 +14,7 @@ from urllib.parse import parse_qsl
 
 from kibubu_client.phones import normalised
 from ussd_edge.gateways.interface import BadRequestError
-from ussd_edge.http_server import Response
+from ussd_edge.http_response import Response
 from ussd_edge.limits import FIELDS_MAX, QUERY_BYTES_MAX, SESSION_ID_CHARACTERS_MAX, TEXT_CHARACTERS_MAX
 
 Fields = Mapping[str, str]

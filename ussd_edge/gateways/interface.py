@@ -12,7 +12,7 @@ from enum import Enum
 
 from msgspec import Struct
 
-from ussd_edge.http_server import Response
+from ussd_edge.http_response import Response
 from ussd_edge.septets import SCREEN_SEPTETS_MAX
 
 SECRET_HEADER = b"x-kibubu-gateway-secret"

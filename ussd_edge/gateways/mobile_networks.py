@@ -9,7 +9,7 @@ from __future__ import annotations
 from ussd_edge.gateways import africastalking, fields, interface
 from ussd_edge.gateways.fields import input_of, json_reply, msisdn_of, query_fields, session_of, split_path
 from ussd_edge.gateways.interface import BadRequestError, Gateway, HttpCall, OutgoingScreen, Phase, Step
-from ussd_edge.http_server import Response
+from ussd_edge.http_response import Response
 
 SAFARICOM_NAME = "safaricom"
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from ussd_edge.gateways import fields
 from ussd_edge.gateways.interface import BadRequestError, Gateway, HttpCall, OutgoingScreen, Phase, Step
-from ussd_edge.http_server import Response
+from ussd_edge.http_response import Response
 
 PSSR_INDICATION, USSR_CONFIRM, USSN_CONFIRM = 1, 18, 19
 _VENDORS_FROM = 32  # the standard has no abort or time-out, so vendors number their own from here

@@ -14,7 +14,8 @@ from uvicorn.server import ServerState
 
 from kibubu_shared.process.http import TimedHttpProtocol
 from kibubu_shared.process.http_connections import Connection
-from ussd_edge.http_server import HttpServer, Response
+from ussd_edge.http_response import Response
+from ussd_edge.http_server import HttpServer
 
 NO_LINGER = struct.pack("ii", 1, 0)
 
