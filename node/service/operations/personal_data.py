@@ -55,7 +55,8 @@ def _customers(store: LedgerStore, record: Named) -> list[tuple[Party | Account,
     ]
     if isinstance(record, Operation) and record.HasField("account"):
         number = record.account.party.account_number
-        found += [(record.account, number)] if is_looked_up(store, number) else []
+        if is_looked_up(store, number):
+            found.append((record.account, number))
     return found
 
 

@@ -61,7 +61,7 @@ def read(store: LedgerStore, operation_id: bytes) -> Operation | None:
 
 
 def decode_all(bodies: Sequence[bytes]) -> Sequence[Operation]:
-    """Decode stored operations as one message, which takes a third of the time.
+    """Decode stored operations as one message, because each call of the parser has a high fixed cost.
 
     Keeping one of the operations keeps the memory of all of them.
     """
