@@ -32,7 +32,7 @@ from node.service.accounts.freezes import check_legal_freezes, legal_refusals
 from node.service.approvals import staff_rules
 from node.service.approvals.maker_checker import Decision, Policy, counted_approvals, find_approval, pending_approvals
 from node.service.approvals.maker_checker_rules import MakerCheckerRules
-from node.service.approvals.proposals import BUILT_IN, Proposals
+from node.service.approvals.proposals import BUILT_IN, Proposals, is_decision
 from node.service.fraud import rules
 from node.service.limits import DOCUMENTS_PAGE_DEFAULT, DOCUMENTS_PAGE_MAX, QUOTED_AMOUNTS_MAX
 from node.service.payments.named_taxes import add_taxes
@@ -173,6 +173,7 @@ class ConfigServicer(Servicer, config_pb2_grpc.ConfigServiceServicer):
     async def DecideProposal(self, request: pb.DecideProposalRequest, context: Any) -> pb.DecideProposalResponse:
         async with self._deciding:
             await self._barrier()
+            await self._admission.wait_for_commands(is_decision)  # Its caller may have given up, and freed the lock.
             stored = self._proposals.find(request.proposal_id)
             if stored is None:
                 raise InvalidRequestError("proposal_id: there is no such proposal")

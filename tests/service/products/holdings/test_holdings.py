@@ -361,6 +361,22 @@ async def test_loser_of_two_simultaneous_number_changes_keeps_the_old_number(sav
     assert (all(numbers), numbers.count("254799000077")) == (True, 1)
 
 
+async def test_number_change_waits_for_one_of_the_same_wallet_whose_approver_has_given_up(saver):
+    bank, proposals = saver.bank, [await saver.propose_number(one) for one in ("0799000077", "0799000078")]
+    bank.node.immediate = False
+    first = asyncio.create_task(bank.second(proposals[0]))
+    await bank.node.until_waiting()
+    first.cancel()
+    second = asyncio.create_task(bank.second(proposals[1]))
+    await bank.node.until_waiting(2)
+    bank.node.immediate = True
+    while bank.node.waiting:
+        bank.node.apply_next()
+    await asyncio.wait([second])
+    assert not bank.store.account_by_handle(404, "msisdn", "254799000078")
+    assert "does not match the proposal as it is now" in str(second.exception())
+
+
 async def test_raw_reservation_can_be_voided_but_not_posted_during_a_legal_freeze(saver):
     bank = saver.bank
     posted, post_id, *waiting = (bank.new_id() for _ in range(5))
