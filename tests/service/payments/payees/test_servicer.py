@@ -117,6 +117,13 @@ async def test_billers_outlast_the_look_back_and_only_paid_ones_are_saved(street
     assert [one.reference for one in found.billers] == [f"A{number}" for number in range(SAVED_BILLERS_MAX, 0, -1)]
 
 
+async def test_biller_is_not_offered_if_the_ledger_refuses_its_payment(street: Street) -> None:
+    await pay_bill(street, "A")
+    street.town.node.before_next_entry(lambda: street.town.set_flags(street.biller.account, AccountFlag.FROZEN))
+    assert (await pay_bill(street, "B")).transfer_status_name == "credit_account_frozen"
+    assert [one.reference for one in (await habits(street)).billers] == ["A"]
+
+
 async def test_what_a_typed_number_is(street: Street) -> None:
     (far,), agent, known = street.town.parties([AccountKind.CUSTOMER], UGX), street.agent, pb.NumberIdentity
     right = {

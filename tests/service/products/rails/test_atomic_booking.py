@@ -245,6 +245,7 @@ async def test_reversal_whose_refund_is_refused_is_recorded_and_takes_the_discou
     assert await exchange.report(1, pb.OUTCOME_REVERSED) == pb.STATE_REVERSED
     assert (exchange.money(), await exchange.in_review()) == ((PRICE_MINOR, PRICE_MINOR - 1), [1])
     assert refund_events(exchange) == 0
+    exchange.new_leader()
     node.fund(alpha, 1, issuance)
     await exchange.wait(OVERDUE_S)
     assert (exchange.money(), await exchange.in_review(), refund_events(exchange)) == ((0, 0), [], 1)

@@ -135,6 +135,25 @@ async def test_take_back_reaches_staff_even_if_the_ledger_refuses_every_recovery
     assert await hub.reviews() == [("taken_back", AMOUNT_MINOR)]
 
 
+async def test_job_recovers_a_take_back_that_a_failed_leader_has_recorded_without_its_money(hub):
+    await hub.receive()
+    node, fees, otieno = hub.node, hub.accounts["fees"], hub.accounts["otieno"]
+    node.fund(fees, hub.available("otieno") - 200, otieno)
+    node.immediate = False
+    amending = asyncio.create_task(hub.amend())
+    for _ in range(3):  # Each recovery is refused, because the payee has spent a little more.
+        await node.until_waiting()
+        node.fund(fees, 1, otieno)
+        node.apply_next()
+    await node.until_waiting()
+    node.lose_next(but_apply=True)
+    assert await amending == pb.INCOMING_RESULT_TRY_AGAIN
+    node.immediate = True
+    assert (hub.available("otieno"), await hub.reviews()) == (197, [("taken_back", AMOUNT_MINOR)])
+    await hub.poll(0)
+    assert (hub.available("otieno"), await hub.reviews()) == (0, [("taken_back", AMOUNT_MINOR - 197)])
+
+
 async def test_rejection_ends_the_review_of_an_overdue_credit_in_the_same_entry(hub):
     await hub.receive(**PROVISIONAL)
     await hub.poll(COMMIT_WAIT_NS)
