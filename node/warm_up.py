@@ -28,7 +28,7 @@ from node.ledger.records import PAYMENT, TRANSFER, Records, TransferFlag
 from node.ledger.rules import mark_sides
 from node.ledger.scoring import payments_of, words_of, write_decisions
 from node.ledger.statuses import TransferCode
-from node.payments import fast_path, pin_kernels
+from node.payments import fast_path, pin_kernels, receipts
 from node.payments.limits import limit_broken
 from node.service.payments.usage import usage_of
 from node.service.rpc.packing import packed_items
@@ -141,6 +141,7 @@ def _by_column(store: LedgerStore) -> None:
     fast_path.settle(table, column, table, table, table, flags)
     pin_kernels.are_right((b"",), column, column, table)
     packed_items(column, table, column, [])
+    receipts.write_keyed(np.zeros(0, np.int32), column, b"", column, column, np.zeros(0, np.uint8))
 
 
 def _extract(store: LedgerStore) -> None:

@@ -23,10 +23,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, date, datetime
 from functools import lru_cache
+from typing import Any
 
 import numpy as np
+import numpy.typing as npt
 
 from kibubu_client.currencies import clock_of_ledger
+from node.ledger.compiled import merged, njit
 from node.ledger.entry import BATCH_PAYMENTS_MAX, PAYMENT_TICK_NS
 from node.ledger.generation import FORM_1_POSITIONS_PER_S, Generation
 from node.ledger.history import Document, Int64s
@@ -52,8 +55,8 @@ KIND, KEY = "receipt_key", "key"  # the key's document, which only the leader wr
 DATE_LASTS_NS = (86_400 + DAY_LEAD_S) * 1_000_000_000
 _HALF = math.isqrt(CODES)
 _ROUNDS = 8
-_AS_ARRAYS_FROM = 10  # for fewer receipts, numpy's overhead costs more than a loop
-_ASCII, _PLACES = np.frombuffer(LETTERS.encode(), np.uint8), len(LETTERS) ** np.arange(6, -1, -1)
+_AS_ARRAYS_FROM = 4  # for fewer receipts, setting up the arrays costs more than a loop
+_ASCII, _DATE_LENGTH = np.frombuffer(LETTERS.encode(), np.uint8), 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,12 +107,12 @@ def unkeyed_receipt(position: int, offset: int, timestamp_ns: int, ledger: int) 
     return letters + _code_letters(_unkeyed_code(position, offset))
 
 
-def _unkeyed_code[Numbers: (int, Int64s)](position: int, offset: Numbers) -> Numbers:
+def _unkeyed_code(position: int, offset: int) -> int:
     first = position % POSITIONS * BATCH_PAYMENTS_MAX * _SCATTER % CODES
     return (first + offset * _SCATTER) % CODES
 
 
-def _unkeyed_residue[Numbers: (int, Int64s)](code: Numbers) -> Numbers:
+def _unkeyed_residue(code: int) -> int:
     """Return the log position, modulo POSITIONS, whose unkeyed receipts include this code."""
     gathered = code // _HALF * (_HALF * _GATHER % CODES) + code % _HALF * _GATHER  # Each half fits in 64 bits.
     return gathered % CODES // BATCH_PAYMENTS_MAX
@@ -153,31 +156,24 @@ def key_body(key: bytes, unkeyed_from: int) -> bytes:
 
 
 @lru_cache(maxsize=2)
-def _table_of(key: bytes) -> Int64s:
+def _table_of(key: bytes) -> npt.NDArray[np.int32]:
     stream = hashlib.shake_256(b"table" + key).digest(2 * _HALF * 8)
-    return np.array(np.frombuffer(stream, "<u8") % _HALF, np.int64)
+    return np.array(np.frombuffer(stream, "<u8") % _HALF, np.int32)
 
 
 class _Cipher:
     """A keyed permutation of the numbers below CODES."""
 
-    def __init__(self, table: Int64s, seed: bytes) -> None:
-        starts = np.frombuffer(hashlib.shake_256(seed).digest(8 * _ROUNDS), "<u8") % _HALF
-        self._windows = [table[start : start + _HALF] for start in starts.tolist()]
-        self._views = [window.data for window in self._windows]  # faster than arrays for single numbers
+    def __init__(self, table: npt.NDArray[np.int32], seed: bytes) -> None:
+        self.starts = np.array(np.frombuffer(hashlib.shake_256(seed).digest(8 * _ROUNDS), "<u8") % _HALF, np.int64)
+        # Views are faster than arrays for single numbers.
+        self._views = [table[start : start + _HALF].data for start in self.starts.tolist()]
 
     def encrypt(self, number: int) -> int:
         left, right = divmod(number, _HALF)
         for view in self._views:
             left, right = right, (left + view[right]) % _HALF
         return left * _HALF + right
-
-    def encrypt_all(self, numbers: Int64s) -> Int64s:
-        left, right = np.divmod(numbers, _HALF)
-        for window in self._windows:
-            left, right = right, (left + window[right]) % _HALF
-        codes: Int64s = left * _HALF + right
-        return codes
 
     def decrypt(self, code: int) -> int:
         left, right = divmod(code, _HALF)
@@ -207,6 +203,32 @@ class _Day:
             if (_unkeyed_residue(code) - used.start) % POSITIONS < len(used):
                 return self.letters[not is_second]
         return self.letters[is_second]
+
+
+_compiled_residue = merged(_unkeyed_residue)
+
+
+@njit
+def write_keyed(table: Any, starts: Any, dates: Any, used: Any, ticks: Any, out: Any) -> None:
+    """Do `_Cipher.encrypt` in place for all `ticks`, and then `_Day.letters_of` and `_code_letters` into `out`.
+
+    `dates` holds the usual date letters and then the others. `used` has the first position and the length of each range
+    of unkeyed receipts.
+    """
+    for start in starts:  # Each round runs for all receipts, so that their reads of the table overlap.
+        for i in range(len(ticks)):
+            left, right = divmod(ticks[i] % CODES, _HALF)
+            ticks[i] = right * _HALF + (left + table[start + right]) % _HALF
+    for i in range(len(ticks)):
+        code, date_at = ticks[i], 0
+        for at in range(0, len(used), 2):
+            if (_compiled_residue(code) - used[at]) % POSITIONS < used[at + 1]:
+                date_at = _DATE_LENGTH
+        for at in range(_DATE_LENGTH):
+            out[i * RECEIPT_LENGTH + at] = dates[date_at + at]
+        for at in range(RECEIPT_LENGTH - 1, _DATE_LENGTH - 1, -1):
+            code, letter = divmod(code, len(_ASCII))
+            out[i * RECEIPT_LENGTH + at] = _ASCII[letter]
 
 
 class Receipts:
@@ -244,16 +266,20 @@ class Receipts:
 
     def of_all(self, position: int, offsets: Int64s, timestamp_ns: int, ledgers: Sequence[int]) -> list[bytes]:
         """Return the receipts of many payments of one entry, in ASCII."""
-        if len(offsets) < _AS_ARRAYS_FROM:
+        if len(offsets) < _AS_ARRAYS_FROM or position < self._keyed_from:
             pairs = zip(offsets.tolist(), ledgers, strict=True)
             return [self.of(position, offset, timestamp_ns, ledger).encode() for offset, ledger in pairs]
-        letters, distinct = np.empty((len(offsets), RECEIPT_LENGTH), np.uint8), set(ledgers)
+        ticks = np.subtract(timestamp_ns // PAYMENT_TICK_NS, offsets, dtype=np.int64)
+        receipts, distinct = np.empty(len(offsets), f"S{RECEIPT_LENGTH}"), set(ledgers)
         for ledger in distinct:
             rows = slice(None) if len(distinct) == 1 else np.equal(ledgers, ledger)
-            days, codes = self._days_and_codes(position, offsets[rows], timestamp_ns, ledger)
-            letters[rows, :3] = np.frombuffer(days.encode(), np.uint8).reshape(-1, 3)
-            letters[rows, 3:] = _ASCII[codes[:, None] // _PLACES % len(LETTERS)]
-        made: list[bytes] = letters.view(f"S{RECEIPT_LENGTH}").ravel().tolist()
+            day, own = self._day_at(timestamp_ns // QUARTER_HOUR_NS, ledger), receipts[rows]
+            is_second = position >= day.restored_from
+            dates = (day.letters[is_second] + day.letters[not is_second]).encode()
+            used = np.array([word for one in day.unkeyed[is_second] for word in (one.start, len(one))], np.int64)
+            write_keyed(self._table, day.cipher.starts, dates, used, ticks[rows], own.view(np.uint8))
+            receipts[rows] = own
+        made: list[bytes] = receipts.tolist()
         return made
 
     def of_entries(self, positions: Int64s, offsets: Int64s, times_ns: Int64s, ledgers: Sequence[int]) -> list[bytes]:
@@ -278,20 +304,6 @@ class Receipts:
             return None
         first = place.span_ns[0] // PAYMENT_TICK_NS
         return first + (self._cipher_of(place.day).decrypt(place.code) - first) % CODES
-
-    def _days_and_codes(self, position: int, offsets: Int64s, timestamp_ns: int, ledger: int) -> tuple[str, Int64s]:
-        """Return the receipts' concatenated date letters and their codes.
-
-        Letters that all share are given only once.
-        """
-        if position < self._keyed_from:
-            return _unkeyed_day_letters(position, timestamp_ns, ledger), _unkeyed_code(position, offsets)
-        day = self._day_at(timestamp_ns // QUARTER_HOUR_NS, ledger)
-        codes = day.cipher.encrypt_all((timestamp_ns // PAYMENT_TICK_NS - offsets) % CODES)
-        used = day.unkeyed[position >= day.restored_from]
-        may_collide = any(((_unkeyed_residue(codes) - one.start) % POSITIONS).min() < len(one) for one in used)
-        deciding = codes if may_collide else codes[:1]
-        return "".join([day.letters_of(position, code) for code in deciding.tolist()]), codes
 
     def _cipher_of(self, day: date) -> _Cipher:
         return _Cipher(self._table, _day_letters(day)[0].encode() + self._key)

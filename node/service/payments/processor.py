@@ -278,7 +278,7 @@ class PaymentProcessor:
     ) -> None:
         """Update the metrics once for each micro-batch, because a labelled counter costs more than a rule."""
         for (kind, status), count in counts.items():
-            self._metrics.payments.labels(kind.name.lower(), status).inc(count)
+            self._metrics.payments_of(kind, status).inc(count)
             if status == _OPERATOR_LACKS_MONEY:
                 self._metrics.operator_lacks_money.inc(count)
         verdicts = [PinVerdict.RIGHT] * (counts.total() - len(staged) if has_pins else 0)

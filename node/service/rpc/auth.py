@@ -176,8 +176,9 @@ def _repeated(checked: Any, access: _AccessCheck) -> Any:
     async def stream(_: Any, context: Any) -> None:
         await access.check(context)
         await context.send_initial_metadata(((ACCEPTED_KEY, "1"),))
+        shown = context.auth_context()  # A stream keeps its certificate, and gRPC copies it for each caller.
         while (request := await context.read()) is not grpc.aio.EOF:
-            await context.write(await checked.unary_unary(request, context))
+            await context.write(await checked.unary_unary(request, context, shown))
 
     return grpc.stream_stream_rpc_method_handler(stream, checked.request_deserializer, checked.response_serializer)
 
@@ -208,8 +209,8 @@ def _with_check(handler: Any, access: _AccessCheck, edges: EdgeLimiter) -> Any:
     inner, allowed, is_refused = handler.unary_unary, access.allowed, access.is_refused
     method = access.called.rpartition("/")[2]
 
-    async def unary(request: Any, context: Any) -> Any:
-        shown = context.auth_context()
+    async def unary(request: Any, context: Any, shown: AuthContext | None = None) -> Any:
+        shown = shown or context.auth_context()
         role = role_of(shown)
         if role not in allowed or is_refused(shown):
             await access.check(context)

@@ -6,7 +6,7 @@ from collections import Counter as Counts
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
 from kibubu.payments.v1 import payments_pb2
@@ -50,12 +50,12 @@ class NodeMetrics:
         )
         for queue in (*QUEUES, *QUEUES_OF_ONE_CUSTOMER):
             self._queue_refusals.labels(queue)
-        self.payments = counter("kibubu_payments", "Payments answered by this node", ["kind", "outcome"])
-        self._payment_answers = counter(
+        payments = counter("kibubu_payments", "Payments answered by this node", ["kind", "outcome"])
+        self.payments_of = cache(lambda kind, outcome: payments.labels(kind.name.lower(), outcome))
+        answers = counter(
             "kibubu_payment_answers", "Payment results by the party at fault: nobody, customer or operator", ["fault"]
         )
-        for fault in Fault:
-            self._payment_answers.labels(fault)
+        self._payment_answers = {fault: answers.labels(fault) for fault in Fault}
         self.operator_lacks_money = counter(
             "kibubu_operator_lacks_money",
             "Payments refused because an operator account that funds part of them was empty",
@@ -93,15 +93,15 @@ class NodeMetrics:
 
     def count_answers(self, results: Sequence[payments_pb2.Outcome | bytes | ServiceError]) -> None:
         """Count payment results by the party at fault. A result in packed bytes is always a successful payment."""
-        for fault, count in Counts(map(_fault_of, results)).items():
+        unpacked = [one for one in results if not isinstance(one, bytes)]
+        self._payment_answers[Fault.NOBODY].inc(len(results) - len(unpacked))
+        for fault, count in Counts(map(_fault_of, unpacked)).items() if unpacked else ():
             if fault is not None:
-                self._payment_answers.labels(fault).inc(count)
+                self._payment_answers[fault].inc(count)
 
 
-def _fault_of(result: payments_pb2.Outcome | bytes | ServiceError) -> Fault | None:
+def _fault_of(result: payments_pb2.Outcome | ServiceError) -> Fault | None:
     """Return who is at fault for a payment's result, or None if the client will retry at the leader."""
-    if isinstance(result, bytes):
-        return Fault.NOBODY
     if isinstance(result, payments_pb2.Outcome):
         return FAULTS[result.status]
     if isinstance(result, InvalidRequestError) or (isinstance(result, QueueFullError) and result.is_of_one_customer):
