@@ -10,6 +10,7 @@ import random
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
+from itertools import repeat
 
 from kibubu_client import AheadOfLogError, Client
 from ussd_edge.menu.texts import Sentences
@@ -19,7 +20,7 @@ from ussd_edge.sms.gateways.file_sink import FileSink
 from ussd_edge.sms.interface import SmsGateway
 from ussd_edge.sms.limits import IDLE_S_MAX, RETRY_S_MAX, RETRY_S_MIN, WAITING_MAX
 from ussd_edge.sms.metrics import Metrics, ShardGauges
-from ussd_edge.sms.sending import Outcome, Queue, QueuedSms, SendRate, attempt
+from ussd_edge.sms.sending import Outcome, Queue, QueuedSms, SendRate, failure_of
 from ussd_edge.sms.shard_assignment import EVERYTHING, ShardAssignment, place_of
 from ussd_edge.sms.source import Source, end_of_the_log, place_at
 from ussd_edge.sms.store import OutboxStore
@@ -190,21 +191,22 @@ class Outbox:
                 if len(self._ended) < self._in_flight:
                     await asyncio.sleep(limits.SETTLE_S)  # let more attempts finish, to store them together
                 self._settle()
-            next_due_s = self._start_due_attempts()
-            await asyncio.sleep(0)  # expired messages finish without awaiting, so yield to the feed reader
+            due, next_due_s = self._take_due()
+            self._start_attempts(due)
+            await asyncio.sleep(0)  # messages can finish without awaiting, so yield to the feed reader
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(min(max(next_due_s, 0.0), IDLE_S_MAX)):
                     await self._changed.wait()
 
-    def _start_due_attempts(self) -> float:
-        """Start the attempts that are due, and return the seconds until more may be due."""
+    def _take_due(self) -> tuple[list[QueuedSms], float]:
+        """Return the messages to send now, and the seconds until more may be due."""
         oldest_sent_ns, knows_ages = self._cluster_clock.now_ns - self._age_ns_max, self._knows_ages()
-        begin = asyncio.get_running_loop().create_task
+        due: list[QueuedSms] = []
         while knows_ages and self._in_flight < self._settings.senders and self._may_send():
             now_s = self._monotonic()
             one = self._queue.take(now_s) if now_s >= self._pace.next_s else None
             if one is None:
-                return max(self._queue.next_due_s, self._pace.next_s) - now_s
+                return due, max(self._queue.next_due_s, self._pace.next_s) - now_s
             self._in_flight += 1
             is_erased = one.sms.id in self._erased_ids
             if is_erased or (self._removed and any(place_of(one.sms.id)[0] in gone for gone in self._removed)):
@@ -213,8 +215,8 @@ class Outbox:
                 self._end(one, Outcome.TOO_OLD)
             else:
                 self._pace.begin(now_s)
-                self._attempts[one.sms.id] = begin(self._send_one(one))
-        return IDLE_S_MAX
+                due.append(one)
+        return due, IDLE_S_MAX
 
     def _knows_ages(self) -> bool:
         """Return whether messages' ages can be judged.
@@ -225,13 +227,35 @@ class Outbox:
             return True
         return self._clock_ns() - self._oldest_ns <= self._age_ns_max
 
+    def _start_attempts(self, due: list[QueuedSms]) -> None:
+        """Give each message a task, except that a file takes all of them at once."""
+        if not isinstance(self._gateway, FileSink):
+            for one in due:
+                self._attempts[one.sms.id] = asyncio.create_task(self._send_one(one))
+        elif due:
+            began_s = self._monotonic()
+            try:
+                self._gateway.send_all([one.sms for one in due])
+            except Exception as error:
+                self._ended += [(one, failure_of(one, error, self._pace, began_s, self._monotonic())) for one in due]
+            else:
+                self._ended += zip(due, repeat(Outcome.SENT))
+            self._changed.set()
+
     async def _send_one(self, one: QueuedSms) -> None:
         def on_part(count: int) -> None:
             one.sms = replace(one.sms, parts_taken=count)
             self._parts_taken[one.sms.id] = count
             self._changed.set()
 
-        self._end(one, await attempt(self._gateway, one, on_part, self._pace, self._monotonic))
+        began_s = self._monotonic()
+        try:
+            await self._gateway.send(one.sms, on_part)
+        except Exception as error:
+            self._end(one, failure_of(one, error, self._pace, began_s, self._monotonic()))
+        else:
+            self._pace.taken()
+            self._end(one, Outcome.SENT)
         del self._attempts[one.sms.id]
 
     def _end(self, one: QueuedSms, outcome: Outcome) -> None:
@@ -247,11 +271,14 @@ class Outbox:
         now_s, now_ms = self._monotonic(), self._clock_ns() // 1_000_000
         ids: dict[Outcome, list[str]] = {outcome: [] for outcome in Outcome}
         again: list[tuple[str, int]] = []
+        sent = ids[Outcome.SENT]  # hashing an enum is a Python call
         for one, outcome in ended:
-            ids[outcome].append(one.sms.id)
             if outcome is Outcome.SENT:
+                sent.append(one.sms.id)
                 self._queue.done(one)
-            elif outcome in (Outcome.OUTAGE, Outcome.THROTTLED):
+                continue
+            ids[outcome].append(one.sms.id)
+            if outcome in (Outcome.OUTAGE, Outcome.THROTTLED):
                 self._queue.put_back(one, now_s)
             elif outcome is Outcome.FAILED:
                 pause = pause_s(one.attempts)
@@ -259,7 +286,7 @@ class Outbox:
                 self._queue.again(one, now_s + pause)
             else:
                 self._queue.done(one)
-        done = [*ids[Outcome.SENT], *ids[Outcome.REFUSED], *ids[Outcome.GONE]]
+        done = [*sent, *ids[Outcome.REFUSED], *ids[Outcome.GONE]]
         self._store.settle(done, again, ids[Outcome.TOO_OLD], self._parts_taken.items())
         self._parts_taken.clear()
         self._metrics.note({outcome: own for outcome, own in ids.items() if own})

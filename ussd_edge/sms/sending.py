@@ -1,4 +1,4 @@
-"""This module queues unsent messages, makes each attempt to send one, and adapts the sending rate to the gateway.
+"""This module queues unsent messages, classifies failed attempts, and adapts the sending rate to the gateway.
 
 The oldest message that is due goes first.
 
@@ -13,11 +13,10 @@ import itertools
 import logging
 import math
 from collections import deque
-from collections.abc import Callable
 from dataclasses import dataclass
 
 from ussd_edge.sms import interface, limits
-from ussd_edge.sms.interface import OnPart, Sms, SmsGateway
+from ussd_edge.sms.interface import Sms
 from ussd_edge.sms.limits import ACCOUNT_PAUSE_S_MIN, TEXTS_PER_SECOND_MIN
 
 _Place = tuple[float, int, str]  # due time, sequence number, SMS ID
@@ -169,28 +168,22 @@ class Outcome(enum.Enum):
         return "failed" if self is Outcome.OUTAGE else self.value
 
 
-async def attempt(
-    gateway: SmsGateway, one: QueuedSms, on_part: OnPart, pace: SendRate, monotonic: Callable[[], float]
-) -> Outcome:
-    began_s = monotonic()
-    try:
-        await gateway.send(one.sms, on_part)
-    except interface.SmsRefusedError as error:
-        _log.warning("SMS %s was rejected permanently: %s", one.sms.id, error)
-        return Outcome.REFUSED
-    except interface.SmsTooFastError as error:
-        pace.too_fast(began_s, monotonic(), error.retry_after_s)
-        return Outcome.THROTTLED
-    except interface.SmsOutageError as error:
-        if pace.pause(began_s, monotonic()):
-            _log.warning("the SMS gateway is unavailable, so sending is paused: %s", error)
-        return Outcome.OUTAGE
-    except interface.SmsFailedError as error:
-        _log.warning("SMS %s was not sent, attempt %d: %s", one.sms.id, one.attempts + 1, error)
-        return Outcome.FAILED
-    except Exception as error:
-        # Log only the error's type, because its message may quote the SMS.
-        _log.error("SMS %s was not sent, attempt %d: %s", one.sms.id, one.attempts + 1, type(error).__name__)
-        return Outcome.FAILED
-    pace.taken()
-    return Outcome.SENT
+def failure_of(one: QueuedSms, error: Exception, pace: SendRate, began_s: float, now_s: float) -> Outcome:
+    """Return the outcome of an attempt that raised an error. Log the error, and pause sending if it calls for that."""
+    match error:
+        case interface.SmsRefusedError():
+            _log.warning("SMS %s was rejected permanently: %s", one.sms.id, error)
+            return Outcome.REFUSED
+        case interface.SmsTooFastError():
+            pace.too_fast(began_s, now_s, error.retry_after_s)
+            return Outcome.THROTTLED
+        case interface.SmsOutageError():
+            if pace.pause(began_s, now_s):
+                _log.warning("the SMS gateway is unavailable, so sending is paused: %s", error)
+            return Outcome.OUTAGE
+        case interface.SmsFailedError():
+            _log.warning("SMS %s was not sent, attempt %d: %s", one.sms.id, one.attempts + 1, error)
+        case _:
+            # Log only the error's type, because its message may quote the SMS.
+            _log.error("SMS %s was not sent, attempt %d: %s", one.sms.id, one.attempts + 1, type(error).__name__)
+    return Outcome.FAILED

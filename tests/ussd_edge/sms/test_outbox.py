@@ -9,7 +9,9 @@ import json
 import os
 import stat
 from collections.abc import AsyncIterator, Callable
+from itertools import chain, repeat
 from pathlib import Path
+from unittest.mock import DEFAULT, patch
 
 import pytest
 from kibubu.raft.v1 import raft_pb2
@@ -161,6 +163,24 @@ async def test_an_erasure_removes_the_texts_to_and_about_the_person(books: Books
         await until(lambda: book.cursor == (books.node.store.applied_position + 1, 0) and not book.waiting)
     assert [is_in_files(one) for one in (b"Wanjiku", b"WANJIKU", b"254712000001", b"Baraka")] == [False] * 3 + [True]
     assert (book.too_old, newest_for(folder / "texts.jsonl", "254712000002")) == (0, [])
+    await sink.close()
+    book.close()
+
+
+async def test_a_file_takes_due_messages_together_and_a_failure_loses_none(books: Books, tmp_path: Path) -> None:
+    book, sink = OutboxStore(tmp_path / "outbox.sqlite"), FileSink(tmp_path / "texts.jsonl")
+    texts = [Sms(f"0.{one}.owner", f"25471200001{one % 4}", "Paid", books.now_ns) for one in range(8)]
+    book.append(books.node.store.applied_position + 1, 0, texts)
+    failures = [SmsFailedError("the disk is full")]
+    with patch.object(sink, "send_all", wraps=sink.send_all, side_effect=chain(failures, repeat(DEFAULT))) as send_all:
+        async with running(books, book, sink, senders=3) as registry:
+            while book.waiting:
+                await asyncio.sleep(0.005)
+    batches = [call.args[0] for call in send_all.call_args_list]
+    assert (batches[0], max(map(len, batches))) == (texts[:3], 3)
+    assert [value(registry, "kibubu_sms_texts_total", outcome=one) for one in ("failed", "sent")] == [3, 8]
+    for earlier, later in zip(texts[:4], texts[4:], strict=True):
+        assert [one["id"] for one in newest_for(tmp_path / "texts.jsonl", later.msisdn)] == [later.id, earlier.id]
     await sink.close()
     book.close()
 

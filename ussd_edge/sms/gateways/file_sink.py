@@ -6,12 +6,11 @@ Several shards may write to one file.
 
 from __future__ import annotations
 
-import asyncio
 import fcntl
 import json
 import os
 from collections import OrderedDict
-from collections.abc import Set
+from collections.abc import Iterable, Set
 from contextlib import suppress
 from json.encoder import encode_basestring_ascii as quoted
 from pathlib import Path
@@ -25,11 +24,9 @@ class FileSink:
     def __init__(self, path: Path) -> None:
         self._path = path
         self._ids: OrderedDict[str, None] = OrderedDict()
-        self._unwritten: dict[str, Sms] = {}  # by ID
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         for file in (_rotated(path), path):
-            for line in _whole_lines(file):
-                self._remember(str(line["id"]))
+            self._remember(str(line["id"]) for line in _whole_lines(file))
         self._file = self._open()
 
     def _open(self) -> Any:
@@ -41,24 +38,19 @@ class FileSink:
         fcntl.flock(file, fcntl.LOCK_UN)
         return file
 
-    def _remember(self, sms_id: str) -> None:
-        self._ids[sms_id] = None
-        if len(self._ids) > FILE_IDS_REMEMBERED_MAX:
+    def _remember(self, sms_ids: Iterable[str]) -> None:
+        for sms_id in sms_ids:
+            self._ids[sms_id] = None
+        for _ in range(len(self._ids) - FILE_IDS_REMEMBERED_MAX):
             self._ids.popitem(last=False)
 
     async def send(self, sms: Sms, on_part: OnPart = ignore) -> None:
-        """Messages that are sent at the same time share one write and one sync."""
-        if sms.id not in self._ids:
-            self._unwritten[sms.id] = sms
-            await asyncio.sleep(0)
-            self._write()
-        if sms.id not in self._ids:
-            raise SmsFailedError("the file cannot be written")
+        self.send_all([sms])
 
-    def _write(self) -> None:
-        if not (messages := self._unwritten):
+    def send_all(self, texts: Iterable[Sms]) -> None:
+        """Store the messages with one write and one sync. Raises SmsFailedError, and then none counts as sent."""
+        if not (messages := {sms.id: sms for sms in texts if sms.id not in self._ids}):
             return
-        self._unwritten = {}
         try:
             if os.fstat(self._file.fileno()).st_size >= FILE_BYTES_MAX:
                 self._rotate()
@@ -71,13 +63,10 @@ class FileSink:
             os.fsync(self._file.fileno())
         except OSError as error:
             raise SmsFailedError(f"the file cannot be written: {error.strerror}") from error
-        for sms_id in messages:
-            self._remember(sms_id)
+        self._remember(messages)
 
     def erase(self, accounts: Set[int]) -> None:
         """Blank the messages of these accounts. Their IDs stay, so that they are not written again."""
-        with suppress(SmsFailedError):  # Their senders report the failure.
-            self._write()
         for path in (self._path, _rotated(self._path)):
             with suppress(FileNotFoundError), path.open("r+b") as file:
                 fcntl.flock(file, fcntl.LOCK_EX)
