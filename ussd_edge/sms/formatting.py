@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import cache, lru_cache
 
 from kibubu_client import phones
 from kibubu_client.country_clock import Clock, clock_of
@@ -50,6 +50,7 @@ class SmsFormatter:
         self._clock = style.clock or clock_of(currency)
         self._always = {"brand": style.brand, "menu": style.service_code or style.brand}
         self._forms: dict[tuple[str, ...], str] = {}
+        self._keys_to = cache(style.layout.keys_to)
         self._minute, self._moment = -1, dict[str, str]()
         # Never say "call us" without a number: a customer who has to ask for it may get a swindler's.
         number = style.customer_care
@@ -94,7 +95,7 @@ class SmsFormatter:
 
     def dial(self, sentence: str, journey: Journey, *inputs: str) -> str:
         """Return the sentence with a code that dials straight to that menu item, or "" without a service code."""
-        code, keys = self.style.service_code, (*self.style.layout.keys_to(journey), *inputs)
+        code, keys = self.style.service_code, (*self._keys_to(journey), *inputs)
         return self.say(sentence, code="*".join((code.rstrip("#"), *keys)) + "#") if code else ""
 
 

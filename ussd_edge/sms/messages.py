@@ -6,13 +6,15 @@ Receipts can have M-PESA's format, for bookkeeping programs that parse it. Those
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from functools import partial
+from functools import cache, partial
 from string import ascii_lowercase
 
+from google.protobuf.descriptor import Descriptor
 from kibubu.feed.v1 import feed_pb2
 from kibubu.payments.v1 import payments_pb2
 
 from kibubu_client.currencies import currency_of
+from kibubu_client.taxes import Taxes
 from ussd_edge.limits import REQUEST_REFERENCE_SEPTETS_MAX
 from ussd_edge.menu.fields import language_of_number
 from ussd_edge.menu.journeys import CHECK_ID, RETURN_A_PAYMENT, STOP_A_PAYMENT, VOUCHER_SECRET
@@ -105,9 +107,13 @@ def _accounts_in(event: feed_pb2.Event) -> tuple[int, ...]:
     """Return the accounts whose holders receive an event's messages or are named in them."""
     what = event.WhichOneof("what")
     details = event.copy.original.payment if what == "copy" else getattr(event, what or "")
-    if isinstance(details, feed_pb2.PaymentEvent):
-        return tuple(filter(None, (details.payer_account, details.payee_account)))
-    return tuple(number for name in _ACCOUNT_FIELDS if (number := getattr(details, name, 0)))
+    return tuple([number for name in _account_fields(details.DESCRIPTOR) if (number := getattr(details, name))])
+
+
+@cache
+def _account_fields(message: Descriptor) -> list[str]:
+    """Return those of the fields that a message type has, because asking for a missing field is slow."""
+    return [name for name in _ACCOUNT_FIELDS if name in message.fields_by_name]
 
 
 def cut(text: str) -> str:
@@ -221,22 +227,55 @@ def _writer(details: feed_pb2.PaymentEvent, side: Party, writers: SmsFormatters)
 
 
 def _text(details: feed_pb2.PaymentEvent, timestamp_ns: int, side: Party, writer: SmsFormatter) -> str:
-    fields = _fields(details, side, writer)
-    fields.update(writer.moment(timestamp_ns))
+    fields, news = _fields(details, side, writer), side.sentence
     is_for_programs = writer.style.grammar == MPESA and writer.language == "en"
-    if is_for_programs and side.sentence in _MPESA_RECEIPTS:
-        text = _mpesa_receipt(details, side, fields, writer)
-        return _with_savings(text, details, writer) if side.sentence == sentences.RETURNED else text
-    news = joined(writer.say(side.sentence, **fields), *_next_steps(details, side, writer))
-    if side.sentence == sentences.RETURNED:
-        news = _with_savings(news, details, writer)
-    if side.taxes:
-        balance, fee, *rest = _ending(sentences.SHORT_ENDING, details, side, writer)
-        return with_taxes(writer, joined(news, balance, fee), side.taxes, joined(*rest))
-    full = joined(news, *_ending(sentences.FULL_ENDING, details, side, writer))
-    if is_for_programs or is_within(full, ONE_SMS_SEPTETS_MAX) or length(to_gsm(full)) <= ONE_SMS_SEPTETS_MAX:
+    if is_for_programs and news in _MPESA_RECEIPTS:
+        text = _mpesa_receipt(details, side, {**fields, **writer.moment(timestamp_ns)}, writer)
+        return _with_savings(text, details, writer) if news == sentences.RETURNED else text
+    is_a_deposit = details.payment.kind == payments_pb2.PAYMENT_KIND_CASH_IN and side.is_payer
+    return with_ending(
+        writer, news, fields, timestamp_ns, side.available_minor, side.fee_minor, side.taxes, side.commission_minor,
+        is_low=is_a_deposit and _is_short(details, side), keeps_full_ending=is_for_programs,
+        more=joined(*_after_the_news(details, side, writer)),
+    )  # fmt: skip
+
+
+def with_ending(
+    writer: SmsFormatter, news: str, fields: dict[str, str], made_ns: int, available_minor: int | None, fee_minor: int,
+    taxes: Taxes, commission_minor: int, *, is_low: bool, keeps_full_ending: bool = False, more: str = "",
+) -> str:  # fmt: skip
+    """Return the sentence `news` and the text `more`, followed by the balance, fee, commission and float warning.
+
+    The ending is shortened if the message would otherwise have a second part, which doubles its price.
+    """
+    currency, wanted = writer.currency, (available_minor is not None, fee_minor != 0, commission_minor != 0, is_low)
+    say = partial(_say_with_more, writer, more) if more else writer.say_all
+    fields.update(writer.moment(made_ns))
+    if available_minor is not None:
+        fields["balance"] = money(available_minor, currency)
+    if fee_minor:
+        fields["fee"] = money(fee_minor, currency)
+    if commission_minor:
+        fields["commission"] = money(commission_minor, currency)
+    if taxes:
+        short = _sentences(news, sentences.SHORT_ENDING, wanted)  # the third is the fee
+        return cut(with_taxes(writer, say(short[:3], fields), taxes, writer.say_all(short[3:], fields)))
+    full = say(_sentences(news, sentences.FULL_ENDING, wanted), fields)
+    if is_within(full, ONE_SMS_SEPTETS_MAX):
         return full
-    return joined(news, *_ending(sentences.SHORT_ENDING, details, side, writer))  # a second part doubles the price
+    may_fit = len(full) <= ONE_SMS_SEPTETS_MAX or not full.isascii()  # combining accents may merge with their letters
+    if keeps_full_ending or (may_fit and length(to_gsm(full)) <= ONE_SMS_SEPTETS_MAX):
+        return cut(full)
+    return cut(say(_sentences(news, sentences.SHORT_ENDING, wanted), fields))
+
+
+def _say_with_more(writer: SmsFormatter, more: str, said: tuple[str, ...], fields: dict[str, str]) -> str:
+    return joined(writer.say_all(said[:1], fields), more, writer.say_all(said[1:], fields))
+
+
+@cache
+def _sentences(news: str, ending: sentences.Ending, wanted: tuple[bool, ...]) -> tuple[str, ...]:
+    return (news, *(sentence for sentence, is_wanted in zip(ending, wanted, strict=True) if is_wanted))
 
 
 def _mpesa_receipt(details: feed_pb2.PaymentEvent, side: Party, fields: Mapping[str, str], writer: SmsFormatter) -> str:
@@ -254,21 +293,20 @@ def _mpesa_receipt(details: feed_pb2.PaymentEvent, side: Party, fields: Mapping[
 
 
 def _fields(details: feed_pb2.PaymentEvent, side: Party, writer: SmsFormatter) -> dict[str, str]:
-    payment = details.payment
-    name = readable(details.outcome.payee_name if side.is_payer else details.payer_name)
-    if side.sentence in _REFUSED and payment.kind in _TO_A_PERSON:
+    payment, is_payer = details.payment, side.is_payer
+    kind: int = payment.kind
+    name = readable(details.outcome.payee_name if is_payer else details.payer_name)
+    if side.sentence in _REFUSED and kind in _TO_A_PERSON:
         name = ""  # otherwise, payments that fail on purpose would evade the limit on name look-ups
-    digits = _payee_number(details) if side.is_payer else payment.payer_msisdn
-    business = details.payee_business_number if side.is_payer else payment.payer  # shown instead of its private phone
+    digits = _payee_number(details) if is_payer else payment.payer_msisdn
+    business = details.payee_business_number if is_payer else payment.payer  # shown instead of its private phone
     number = business or (f"+{digits}" if _crosses_border(details) else writer.number(digits))
     # A business that returns a payment must not learn the number that the payment's own SMS has masked.
-    if not business and (
-        payment.kind in _RETURNS and payment.payer if side.is_payer else payment.kind in TO_A_MERCHANT
-    ):
+    if not business and (kind in _RETURNS and payment.payer if is_payer else kind in TO_A_MERCHANT):
         number = writer.for_merchant(number)
     # the ledger's payee is one of the operator's accounts
-    is_for_a_number = side.is_payer and payment.kind in FOR_A_NUMBER
-    is_request = payment.kind == payments_pb2.PAYMENT_KIND_PAY_REQUEST
+    is_for_a_number = is_payer and kind in FOR_A_NUMBER
+    is_request = kind == payments_pb2.PAYMENT_KIND_PAY_REQUEST
     fields = {
         "receipt": details.outcome.receipt,
         "amount": writer.money(_amount_minor(details, side)),
@@ -281,11 +319,11 @@ def _fields(details: feed_pb2.PaymentEvent, side: Party, writer: SmsFormatter) -
     }
     if side.sentence == sentences.WAITING:
         fields["until"] = writer.end_of_wait(details.outcome.wait_until_ns)
-    if int(payment.kind) in OF_SAVINGS:
+    if kind in OF_SAVINGS:
         fields["saved"] = writer.money(details.payee_available_minor)
-    elif int(payment.kind) in OUTGOING:
+    elif kind in OUTGOING:
         fields |= _of_outgoing(details, side, writer)
-    elif payment.kind == INCOMING_KIND:
+    elif kind == INCOMING_KIND:
         fields |= _of_incoming(details, writer)
     return fields
 
@@ -333,7 +371,7 @@ def _payee_number(details: feed_pb2.PaymentEvent) -> str:
     return details.payment.payee if as_typed or not details.payee_msisdn else details.payee_msisdn
 
 
-def _next_steps(details: feed_pb2.PaymentEvent, side: Party, writer: SmsFormatter) -> Iterator[str]:
+def _after_the_news(details: feed_pb2.PaymentEvent, side: Party, writer: SmsFormatter) -> Iterator[str]:
     if side.sentence == sentences.WAITING:
         to_cancel = writer.dial(sentences.TO_CANCEL, STOP_A_PAYMENT)
         yield to_cancel or writer.say(sentences.TO_CANCEL, code=writer.style.brand)
@@ -348,20 +386,8 @@ def _next_steps(details: feed_pb2.PaymentEvent, side: Party, writer: SmsFormatte
     # never the withdrawal code itself: with the receipt, the SMS would be worth cash
     if side.sentence == sentences.VOUCHER:
         yield writer.dial(sentences.TO_SEE_THE_SECRET, VOUCHER_SECRET)
-
-
-def _ending(
-    ending: sentences.Ending, details: feed_pb2.PaymentEvent, side: Party, writer: SmsFormatter
-) -> Iterator[str]:
-    if side.available_minor is not None:
-        yield writer.say(ending.balance, balance=writer.money(side.available_minor))
-    if side.fee_minor:
-        yield writer.say(ending.cost, fee=writer.money(side.fee_minor))
-    if side.commission_minor:
-        yield writer.say(ending.commission, commission=writer.money(side.commission_minor))
-    is_a_deposit = side.is_payer and details.payment.kind == payments_pb2.PAYMENT_KIND_CASH_IN
-    if is_a_deposit and _is_short(details, side):
-        yield writer.say(ending.low_float)
+    if side.sentence == sentences.RETURNED:
+        yield _with_savings("", details, writer)
 
 
 def _is_short(details: feed_pb2.PaymentEvent, side: Party) -> bool:

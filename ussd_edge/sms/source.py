@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncIterator, Mapping, Sequence
-from functools import cache
 
 from kibubu.feed.v1 import feed_pb2
 from kibubu.feed.v1.feed_pb2 import FollowResponse, PlainPayments, Shard, TaxColumn
@@ -14,12 +13,10 @@ from kibubu_client import AheadOfLogError, Client
 from kibubu_client.feed import END_OF_LOG
 from kibubu_client.taxes import Taxes
 from ussd_edge.menu.texts import Sentences
-from ussd_edge.septets import length, to_gsm
-from ussd_edge.sms.formatting import SHORT, SmsFormatter, SmsFormatters, Style, is_within, money, readable, with_taxes
+from ussd_edge.sms.formatting import SHORT, SmsFormatters, Style, money, readable
 from ussd_edge.sms.interface import Sms
-from ussd_edge.sms.limits import ONE_SMS_SEPTETS_MAX
-from ussd_edge.sms.messages import AS_TYPED, FOR_A_NUMBER, TO_A_MERCHANT, cut, messages_of
-from ussd_edge.sms.sentences import AGENT_IS_PAYEE, AGENT_IS_PAYER, FULL_ENDING, SHORT_ENDING, Ending, when_done
+from ussd_edge.sms.messages import AS_TYPED, FOR_A_NUMBER, TO_A_MERCHANT, messages_of, with_ending
+from ussd_edge.sms.sentences import AGENT_IS_PAYEE, AGENT_IS_PAYER, when_done
 from ussd_edge.sms.shard_assignment import Place, ShardAssignment, place_of
 
 _COLUMNS = (
@@ -56,7 +53,7 @@ class Source:
 def receipts_of(plain: PlainPayments, writers: SmsFormatters, share: ShardAssignment) -> list[Sms]:
     """Return the receipts of plain successful payments, in the short grammar. This is the fast path.
 
-    It reads the feed's columns, and produces the same messages as messages.py for a third of the work. A test
+    It reads the feed's columns, and produces the same messages as messages.py for less work. A test
     compares the two for every kind and language.
     """
     texts: list[Sms] = []
@@ -76,7 +73,7 @@ def receipts_of(plain: PlainPayments, writers: SmsFormatters, share: ShardAssign
             number = writer.number(payee if kind in AS_TYPED or not payee_msisdn else payee_msisdn)
             name = number if kind in FOR_A_NUMBER else readable(payee_name)
             fields["name"], fields["number"] = name or number, number if name else ""
-            text = _text(
+            text = with_ending(
                 writer, payers, fields, made_ns, payer_available_minor, fee_minor, payer_taxes,
                 commission_minor if kind in AGENT_IS_PAYER else 0,
                 is_low=kind == PAYMENT_KIND_CASH_IN and payer_available_minor < amount_minor,
@@ -88,7 +85,7 @@ def receipts_of(plain: PlainPayments, writers: SmsFormatters, share: ShardAssign
             if not payer and kind in TO_A_MERCHANT:
                 number = writer.for_merchant(number)
             fields["name"], fields["number"] = name or number, number if name else ""
-            text = _text(
+            text = with_ending(
                 writer, payees, fields, made_ns, payee_available_minor, payee_fee_minor, payee_taxes,
                 commission_minor if kind in AGENT_IS_PAYEE else 0, is_low=False,
             )  # fmt: skip
@@ -103,31 +100,6 @@ def _taxes_by_payment(columns: Sequence[TaxColumn], count: int) -> list[Taxes]:
             if minor:
                 taxes[at] += ((column.name, minor),)
     return taxes
-
-
-def _text(
-    writer: SmsFormatter, news: str, fields: dict[str, str], made_ns: int, available_minor: int, fee_minor: int,
-    taxes: Taxes, commission_minor: int, *, is_low: bool,
-) -> str:  # fmt: skip
-    currency, wanted = writer.currency, (True, fee_minor != 0, commission_minor != 0, is_low)
-    fields.update(writer.moment(made_ns))
-    fields["balance"] = money(available_minor, currency)
-    fields["fee"], fields["commission"] = money(fee_minor, currency), money(commission_minor, currency)
-    if taxes:
-        short = _sentences(news, SHORT_ENDING, wanted)  # the third is the fee
-        return cut(with_taxes(writer, writer.say_all(short[:3], fields), taxes, writer.say_all(short[3:], fields)))
-    full = writer.say_all(_sentences(news, FULL_ENDING, wanted), fields)
-    if is_within(full, ONE_SMS_SEPTETS_MAX):
-        return full
-    may_fit = len(full) <= ONE_SMS_SEPTETS_MAX or not full.isascii()  # combining accents may merge with their letters
-    if may_fit and length(to_gsm(full)) <= ONE_SMS_SEPTETS_MAX:
-        return cut(full)
-    return cut(writer.say_all(_sentences(news, SHORT_ENDING, wanted), fields))
-
-
-@cache
-def _sentences(news: str, ending: Ending, wanted: tuple[bool, ...]) -> tuple[str, ...]:
-    return (news, *(sentence for sentence, is_wanted in zip(ending, wanted, strict=True) if is_wanted))
 
 
 async def end_of_the_log(client: Client) -> int:
