@@ -12,9 +12,10 @@ from typing import Any
 import uvloop
 from kibubu.rails.v1.rails_pb2_grpc import ConnectorServiceStub
 
+from connectors.callbacks import serving_callbacks
 from connectors.config import ConnectorConfig, load_config
 from connectors.connector import Connector
-from connectors.listeners import callback_app, inbound_app, serving
+from connectors.listeners import inbound_app, serving
 from connectors.metrics import Metrics
 from connectors.partner import Partner
 from kibubu_client.leader import LeaderCaller
@@ -43,7 +44,7 @@ async def serve(config: ConnectorConfig, metrics: Metrics) -> None:
                 await stack.enter_async_context(serving(app, listener.address, listener.tls))
         connector = Connector(call_leader, partners)
         if config.callbacks_address is not None:
-            await stack.enter_async_context(serving(callback_app(connector, metrics), config.callbacks_address))
+            await stack.enter_async_context(serving_callbacks(connector, metrics, config.callbacks_address))
         await until_stopped(connector.run())
 
 

@@ -1,7 +1,6 @@
-"""Serves the connector's HTTP listeners: the providers' callbacks, and an adapter's own routes.
+"""Serves the connector's HTTP listeners, and guards an adapter's own routes.
 
-Anybody could forge a callback, so it only causes a status query. No handler of an adapter runs before the caller is
-authenticated.
+No handler of an adapter runs before the caller is authenticated.
 """
 
 from __future__ import annotations
@@ -9,50 +8,24 @@ from __future__ import annotations
 import asyncio
 import logging
 import ssl
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, closing
+from functools import partial
 from typing import Any
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from connectors.adapter import TEXT_LENGTH_MAX, Listener
-from connectors.connector import Connector
+from connectors.adapter import Listener
 from connectors.metrics import Metrics
 from connectors.partner import Partner
 from kibubu_client.errors import KibubuError
 
-CALLBACK_BYTES_MAX = 16 * 1_024
 READ_S_MAX = 10.0
 
 _log = logging.getLogger("kibubu.connectors")
 
 _STOP_S_MAX = 1.0
-
-
-def callback_app(connector: Connector, metrics: Metrics) -> web.Application:
-    async def receive(request: web.Request) -> web.Response:
-        partner = connector.partners.get(request.match_info["partner"])
-        if partner is None:
-            return web.Response(status=404, text="There is no such partner.\n")
-        try:
-            async with asyncio.timeout(READ_S_MAX):
-                query = partner.adapter.read_callback(await request.read())
-        except TimeoutError, ConnectionError, web.RequestPayloadError:
-            query = None
-        if query is None or len(query.provider_reference) > TEXT_LENGTH_MAX:
-            metrics.callbacks.labels(partner.name, "unreadable").inc()
-            return web.Response(status=400, text="The body must name a transaction.\n")
-        query.partner = partner.name
-        is_queued = connector.note_callback(query)
-        metrics.callbacks.labels(partner.name, "queued" if is_queued else "overloaded").inc()
-        if not is_queued:
-            return web.Response(status=503)
-        return web.Response(body=partner.adapter.callback_reply, content_type="application/json")
-
-    app = web.Application(client_max_size=CALLBACK_BYTES_MAX)
-    app.router.add_post("/callbacks/{partner}", receive)
-    return app
 
 
 def inbound_app(partner: Partner, listener: Listener, metrics: Metrics) -> web.Application:
@@ -96,13 +69,16 @@ def _names_in(certificate: dict[str, Any] | None) -> set[str]:
 
 @asynccontextmanager
 async def serving(
-    app: web.Application, address: tuple[str, int], tls: ssl.SSLContext | None = None
-) -> AsyncIterator[int]:
+    app: web.Application, address: tuple[str, int], tls: ssl.SSLContext | None = None,
+    protocol: Callable[..., web.RequestHandler] = web.RequestHandler,
+) -> AsyncIterator[int]:  # fmt: skip
     """Listen on the address, and yield the port. Raises OSError if the address is in use."""
-    runner = web.AppRunner(app, access_log=None, auto_decompress=False, shutdown_timeout=_STOP_S_MAX)
+    loop, runner = asyncio.get_running_loop(), web.AppRunner(app, shutdown_timeout=_STOP_S_MAX)
     await runner.setup()
     try:
-        await web.TCPSite(runner, address[0].strip("[]"), address[1], backlog=1_024, ssl_context=tls).start()
-        yield runner.addresses[0][1]
+        connect = partial(protocol, runner.server, loop=loop, access_log=None, auto_decompress=False)
+        server = await loop.create_server(connect, address[0].strip("[]"), address[1], backlog=1_024, ssl=tls)
+        with closing(server):
+            yield server.sockets[0].getsockname()[1]
     finally:
         await runner.cleanup()

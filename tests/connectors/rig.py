@@ -18,8 +18,9 @@ from connectors.adapters.africastalking import AfricasTalking, AfricasTalkingTab
 from connectors.adapters.iso20022 import Iso20022Table
 from connectors.adapters.reloadly import Reloadly, ReloadlyTable
 from connectors.adapters.vtpass import Vtpass, VtpassTable
+from connectors.callbacks import serving_callbacks
 from connectors.connector import Connector
-from connectors.listeners import callback_app, inbound_app, serving
+from connectors.listeners import inbound_app, serving
 from connectors.metrics import Metrics
 from connectors.partner import Partner
 from connectors.provider_http import Answer, ProviderError, ProviderHttp, Request
@@ -118,7 +119,7 @@ class Rig:
         metrics, enter, listener = Metrics(self.registry), self.process.enter_async_context, self._tls.listener
         partners = [Partner(name, one, self._call_leader, metrics, self.clock) for name, one in self._configs().items()]
         self.connector = Connector(self._call_leader, partners, self.clock)
-        port = await enter(serving(callback_app(self.connector, metrics), LOOPBACK))
+        port = await enter(serving_callbacks(self.connector, metrics, LOOPBACK))
         self._callbacks_url = URL(f"http://127.0.0.1:{port}/callbacks")
         port = await enter(serving(inbound_app(partners[-1], listener, metrics), LOOPBACK, listener.tls))
         self._bank_url = URL(f"https://127.0.0.1:{port}/iso20022")

@@ -10,8 +10,9 @@ import pytest
 from aiohttp import web
 from kibubu.rails.v1 import rails_pb2 as pb
 
+from connectors.callbacks import CALLBACK_BYTES_MAX
 from connectors.connector import NAMED_MAX
-from connectors.listeners import CALLBACK_BYTES_MAX, serving
+from connectors.listeners import serving
 from connectors.partner import FAULTS_TO_OPEN, OPEN_S, QUERIES_AHEAD_S
 from connectors.provider_http import ANSWER_BYTES_MAX
 from connectors.simulator.airtime import AFRICAS_TALKING, RELOADLY
