@@ -143,6 +143,9 @@ class Adapter(ABC):
     deliveries: ClassVar[frozenset[str]]  # the fields of `Claim.delivery` that it handles, such as "bill"
     callback_reply: ClassVar[bytes] = b""  # the JSON that acknowledges an unauthenticated callback
     request_bytes_max: ClassVar[int] = 64 * 1_024  # of a request to `routes`
+    # False saves three timers for each payment. `prepare_send` and `read_send` must then never wait, and `query` only
+    # for one call to the provider, which has its own time-out.
+    needs_timeouts: ClassVar[bool] = True
 
     @abstractmethod
     async def prepare_send(self, claim: pb.Claim) -> Request:

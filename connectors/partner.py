@@ -8,7 +8,7 @@ import math
 import time
 from collections import Counter, OrderedDict, deque
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from functools import cache
 from http import HTTPStatus
 from typing import Any
@@ -70,6 +70,7 @@ class Partner:
         self._leader = LeaderLink(name, call_leader, metrics.discrepancies.labels(name).inc)
         self._timeout_s = table.timeout_s
         self.adapter = config.make_adapter(self._http, self._leader)
+        self._timeout = asyncio.timeout if self.adapter.needs_timeouts else nullcontext
         self._lookups_running = 0
         self.in_flight = Counter[int]()  # the claims that have no outcome yet, by action
         self._queries_max = (table.concurrency + 3) // 4
@@ -202,7 +203,7 @@ class Partner:
     async def _query(self, claim: pb.Claim) -> Result:
         if not self._handles(claim):
             return unknown("the partner's adapter does not handle this kind of payment")
-        async with asyncio.timeout(2 * self._timeout_s):  # for one call, and a login or a callback
+        async with self._timeout(2 * self._timeout_s):  # for one call, and a login or a callback
             return await self.adapter.query(claim)
 
     async def _send(self, claim: pb.Claim, lease_end_s: float) -> Result:
@@ -211,7 +212,7 @@ class Partner:
             return _not_sent(NotSentError("the partner's adapter does not handle this kind of payment"))
         try:
             try:
-                async with asyncio.timeout(max(lease_end_s - self._clock(), 0)):
+                async with self._timeout(max(lease_end_s - self._clock(), 0)):
                     request = await self.adapter.prepare_send(claim)
             except Exception as error:
                 return _not_sent(error)
@@ -221,7 +222,7 @@ class Partner:
                 answer = await self._http.call(request)
             except NotSentError as error:
                 return _not_sent(error)
-            async with asyncio.timeout(self._timeout_s):
+            async with self._timeout(self._timeout_s):
                 result = await self.adapter.read_send(claim, answer)
             if result.is_fault and answer.status < HTTPStatus.TOO_MANY_REQUESTS:  # Higher statuses report an outage.
                 return replace(result, is_refusal=answer.status != HTTPStatus.UNAUTHORIZED)

@@ -81,6 +81,7 @@ class _User(Struct, rename="pascal"):
 
 class AfricasTalking(Adapter):
     deliveries = frozenset({"airtime"})
+    needs_timeouts = False
 
     def __init__(self, http: ProviderHttp, table: AfricasTalkingTable, api_key: str) -> None:
         self._http, self._url_of, self._username = http, cache(URL(table.url).joinpath), table.username
