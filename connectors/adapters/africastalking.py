@@ -10,7 +10,7 @@ import re
 from functools import cache
 from http import HTTPStatus
 from typing import Annotated, Any
-from urllib.parse import parse_qsl, urlencode
+from urllib.parse import quote_plus, unquote_plus
 
 from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec import Struct
@@ -85,13 +85,15 @@ class AfricasTalking(Adapter):
 
     def __init__(self, http: ProviderHttp, table: AfricasTalkingTable, api_key: str) -> None:
         self._http, self._url_of, self._username = http, cache(URL(table.url).joinpath), table.username
-        self._bare_failed_is_final, self._retries_max = table.bare_failed_is_final, table.retries_max
+        self._bare_failed_is_final = table.bare_failed_is_final
         self._headers = {"apiKey": api_key, "Accept": "application/json"}
+        # Quoting the JSON's punctuation for each payment would cost more than the rest of the request.
+        recipients = "{}".join(map(quote_plus, ('[{"phoneNumber":"+', '","amount":"', " ", '"}]')))
+        self._form = f"username={quote_plus(table.username)}&recipients={recipients}&maxNumRetry={table.retries_max}"
 
     async def prepare_send(self, claim: pb.Claim) -> Request:
-        recipient = {"phoneNumber": f"+{claim.airtime.msisdn}", "amount": f"{claim.currency} {amount_of(claim)}"}
-        recipients = json_bytes([recipient])
-        form = urlencode({"username": self._username, "recipients": recipients, "maxNumRetry": self._retries_max})
+        number = quote_plus(json_bytes(claim.airtime.msisdn)[1:-1])
+        form = self._form.format(number, claim.currency, amount_of(claim))  # These two never need quoting.
         # Without a key, a second purchase of the same amount for the same number counts as a duplicate.
         headers = {"Idempotency-Key": claim.payment_id.hex(), "Content-Type": "application/x-www-form-urlencoded"}
         return Request("POST", self._url_of("version1/airtime/send"), self._headers | headers, form.encode())
@@ -128,8 +130,9 @@ class AfricasTalking(Adapter):
     def read_callback(self, body: bytes) -> pb.QueryRequest | None:
         """The provider documents both JSON and a form."""
         if (entry := read_json(body, _Entry)) is None:
-            form = dict(parse_qsl(body.decode(errors="replace")))
-            entry = _Entry(form.get("status"), form.get("requestId"))
+            fields = (one.partition("=") for one in body.decode(errors="replace").split("&"))
+            form = {unquote_plus(name): value for name, _, value in fields if value}  # Only two values are decoded.
+            entry = _Entry(unquote_plus(form.get("status", "")), unquote_plus(form.get("requestId", "")))
         if not entry.request_id:
             return None
         return pb.QueryRequest(provider_reference=entry.request_id, denies_delivery=entry.status == "Failed")

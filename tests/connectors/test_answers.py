@@ -6,13 +6,14 @@ import json
 import random
 from collections.abc import Callable
 from typing import Any
+from urllib.parse import parse_qsl, urlencode
 
 import pytest
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from connectors.adapter import Result, amount_of
 from connectors.adapters import africastalking, reloadly
-from connectors.provider_http import Answer, NotSentError
+from connectors.provider_http import Answer, NotSentError, json_bytes
 
 CLAIM = pb.Claim(
     payment_id=bytes(range(16)), provider_reference="7", currency="KES", airtime=pb.Airtime(msisdn="254712000001")
@@ -135,3 +136,22 @@ def test_amounts_follow_the_currency() -> None:
     assert amounts == ["10.50", "1050"]
     with pytest.raises(NotSentError, match="TND"):
         amount_of(pb.Claim(amount_minor=1_050, currency="TND"))
+
+
+@pytest.mark.parametrize("msisdn", ["254712000001", "", '1"}, {0} &é=\\'])
+@pytest.mark.parametrize(("currency", "amount"), [("KES", "KES 120.05"), ("UGX", "UGX 12005")])
+async def test_africas_talking_gets_a_properly_quoted_form(msisdn: str, currency: str, amount: str) -> None:
+    table = africastalking.AfricasTalkingTable(url=URL, username="a {b}&<>", api_key_file=None, retries_max=7)
+    claim = pb.Claim(currency=currency, amount_minor=12_005, airtime=pb.Airtime(msisdn=msisdn))
+    request = await africastalking.AfricasTalking(None, table, "key").prepare_send(claim)
+    recipients = json_bytes([{"phoneNumber": f"+{msisdn}", "amount": amount}])
+    assert request.body == urlencode({"username": "a {b}&<>", "recipients": recipients, "maxNumRetry": 7}).encode()
+
+
+@pytest.mark.parametrize(
+    "form", ["requestId=a%2Bb+c&status=Fail%65d", "request%49d=1=2&&status", "requestId=1&requestId=2&requestId=", "a"]
+)
+def test_a_form_callback_is_read_like_any_form(form: str) -> None:
+    fields, query = dict(parse_qsl(form)), FIRST.read_callback(form.encode()) or pb.QueryRequest()
+    assert query.provider_reference == fields.get("requestId", "")
+    assert query.denies_delivery == (fields.get("status") == "Failed")
