@@ -53,6 +53,8 @@ class Connection(asyncio.Protocol):
         )
         self._answer: asyncio.Future[Answer] | None = None
         self._status, self._body, self._is_framed, self._body_bytes_max = 0, bytearray(), False, 0
+        self._timer: asyncio.TimerHandle | None = None
+        self._deadline_s = self._timer_s = math.inf
 
     @property
     def is_open(self) -> bool:
@@ -71,14 +73,28 @@ class Connection(asyncio.Protocol):
         answer: asyncio.Future[Answer] = loop.create_future()
         self._answer = answer
         self._transport.write(request)
-        timer = loop.call_at(deadline_s, self.close, TIMED_OUT)
+        self._deadline_s = deadline_s
+        if deadline_s < self._timer_s:
+            self._set_timer(loop)
         try:
             return await answer
         except asyncio.CancelledError:
             self.close()
             raise
-        finally:
-            timer.cancel()
+
+    def _set_timer(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Later requests share the timer, because setting and cancelling one costs as much as parsing a response."""
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer, self._timer_s = loop.call_at(self._deadline_s, self._check_deadline, loop), self._deadline_s
+
+    def _check_deadline(self, loop: asyncio.AbstractEventLoop) -> None:
+        if self._answer is None:
+            self._timer_s = math.inf
+        elif self._deadline_s > self._timer_s:
+            self._set_timer(loop)
+        else:
+            self.close(TIMED_OUT)
 
     def close(self, error: str = BROKEN) -> None:
         """Close the connection. A request that still awaits its response ends with `error`."""
@@ -107,6 +123,8 @@ class Connection(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         """End the current request. For a response without a stated length, this is the normal end of the body."""
         self._finish("" if self._status and not self._is_framed else BROKEN)
+        if self._timer is not None:
+            self._timer.cancel()
         del self._parser  # This reference cycle would keep the TLS buffers until the next garbage collection.
 
     # --- called by the parser ---------------------------------------------------------------------------------------
