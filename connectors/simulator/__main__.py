@@ -9,6 +9,7 @@ import asyncio
 import logging
 import sys
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import Annotated
 
@@ -71,7 +72,7 @@ def load_config(path: Path) -> SimulatorConfig:
 
 async def serve(file: SimulatorFile, secret: str) -> None:
     url = URL(f"http://{file.connector}/callbacks")
-    http = ProviderHttp(url, timeout_s=STEP_S)
+    http, url_of = ProviderHttp(url, timeout_s=STEP_S), cache(url.joinpath)
 
     bank_url = URL(f"https://{file.bank.connector or file.connector}/iso20022")
     bank_http = ProviderHttp(bank_url, timeout_s=BANK_TIMEOUT_S, tls=file.bank.tls.load("bank.tls"))
@@ -83,7 +84,7 @@ async def serve(file: SimulatorFile, secret: str) -> None:
 
     async def post_callback(provider: str, body: bytes) -> None:
         try:
-            request = Request("POST", url / provider, {"Content-Type": "application/json"}, body)
+            request = Request("POST", url_of(provider), {"Content-Type": "application/json"}, body)
             await (post_as_bank(body) if provider == BANK else http.call(request))
         except ProviderError as error:
             _log.info("a callback was lost: %s", error)

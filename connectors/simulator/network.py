@@ -40,19 +40,22 @@ class Provider:
 
 
 def host_app(providers: Sequence[Provider]) -> web.Application:
-    @web.middleware
-    async def refuse_malformed(request: web.Request, handler: Handler) -> web.StreamResponse:
-        try:
-            return await handler(request)
-        except (ValueError, LookupError, TypeError, ArithmeticError, AttributeError) as error:
-            return web.Response(status=400, text=f"The simulator cannot read this request: {error!r}\n")
+    def refusing_malformed(handler: Any) -> Handler:  # A middleware would cost each request several more calls.
+        async def answer(request: web.Request) -> Any:
+            try:
+                return await handler(request)
+            except (ValueError, LookupError, TypeError, ArithmeticError, AttributeError) as error:
+                return web.Response(status=400, text=f"The simulator cannot read this request: {error!r}\n")
+
+        return answer
 
     async def overview(request: web.Request) -> web.Response:
         parts = {name: part for provider in providers for name, part in provider.overview().items()}
         return web.json_response({"notice": NOTICE, **parts})
 
-    app = web.Application(middlewares=[refuse_malformed])
-    app.add_routes([web.get("/", overview), *(route for provider in providers for route in provider.routes())])
+    routes = [web.get("/", overview), *(route for provider in providers for route in provider.routes())]
+    app = web.Application()
+    app.add_routes(web.route(one.method, one.path, refusing_malformed(one.handler), **one.kwargs) for one in routes)
     return app
 
 
