@@ -60,8 +60,6 @@ class DeliveryDraft(Transaction):
 
     COMMAND_BYTES = 256  # a generous share of an entry, which also covers pages and outboxes
 
-    _store: LedgerStore
-
     def __init__(self, store: LedgerStore, now_ns: int) -> None:
         super().__init__(store, now_ns, records.AUTHOR)
         self._deliveries: dict[str, pb.Delivery] = {}

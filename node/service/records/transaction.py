@@ -11,7 +11,6 @@ import sys
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from functools import cached_property
 from itertools import accumulate, count, pairwise, repeat, starmap
 from typing import Any
 
@@ -26,7 +25,7 @@ from node.service.records.record_type import JOINED, RecordType, put_all_command
 from node.service.rpc.admission import Admission, Applied
 from node.service.rpc.audit import Actor, current_actor, jointly, write_for
 from node.service.rpc.errors import NotAppliedError, UnknownOutcomeError
-from node.storage.books.ledger_reader import LedgerReader
+from node.storage.books.ledger_store import LedgerStore
 
 _REQUEST_ID = struct.Struct(">Q6sH")
 _Name = tuple[str, str]  # of the record type, and the stored key
@@ -42,7 +41,7 @@ class Transaction:
 
     COMMAND_BYTES = 160  # the most that a command adds to its body
 
-    def __init__(self, store: LedgerReader, now_ns: int, author: str) -> None:
+    def __init__(self, store: LedgerStore, now_ns: int, author: str) -> None:
         self.now_ns = now_ns
         self.size_bytes = 0
         self.transfers = b""  # packed, with new IDs; they need a write beside them, and `rollback` keeps them
@@ -112,24 +111,21 @@ class Transaction:
     def commands(self, ids: Iterator[bytes] | None = None) -> list[raft_pb2.Command]:
         """Return the commands of the log entry. Transactions that are logged together can share their `ids`."""
         bodies = {(name, version): body for name, _, version, body in self._writes}
-        joined, singles = defaultdict[str, dict[str, tuple[int, bytes]]](dict), []
+        joined: defaultdict[str, dict[str, tuple[int, bytes]]] = defaultdict(dict)
+        may_join, singles = self._store.rules >= ATOMIC_GROUPS, []
         for ((kind, key), version), body in bodies.items():
-            if kind in JOINED and self._may_join and key not in joined[kind]:
+            if kind in JOINED and may_join and key not in joined[kind]:
                 joined[kind][key] = version - 1, body
             else:
                 singles.append(put_command(kind, key, body, self._author, version - 1 if version > 0 else None))
         commands = [*starmap(self._join, joined.items()), *singles]
         if self.many is not None:
-            if not self._may_join:  # The command would stop an older node.
+            if not may_join:  # The command would stop an older node.
                 raise ValueError(f"a write of many records needs rules version {ATOMIC_GROUPS}")
             commands.append(self.many)
         for command, request_id in zip(commands, ids or _request_ids(self.now_ns), strict=False):
             command.request_id = request_id
         return commands
-
-    @cached_property
-    def _may_join(self) -> bool:
-        return self._store.rules_at(sys.maxsize) >= ATOMIC_GROUPS
 
     def _join(self, kind: str, writes: dict[str, tuple[int, bytes]]) -> raft_pb2.Command:
         """Return one command for these writes. It is always conditional, so overwrites name the stored version."""
