@@ -7,12 +7,12 @@ registered URL. An event's offset depends only on the entry, so a new leader can
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 
 import numpy as np
 from kibubu.business.v1.callbacks_pb2 import Delivery, Incoming
 from kibubu.business.v1.operations_pb2 import Operation
 from kibubu.raft.v1 import raft_pb2
+from msgspec import Struct
 
 from node.ledger.columns import AccountKind, Column
 from node.ledger.layout import O_CREDIT_BALANCE, O_DEBIT_BALANCE, O_ORIGINAL
@@ -39,8 +39,7 @@ _TILL, _PAYBILL, _ABROAD = int(AccountKind.TILL), int(AccountKind.PAYBILL), int(
 _LINKED = int(TransferFlag.LINKED)
 
 
-@dataclass(slots=True)
-class Cause:
+class Cause(Struct, gc=False):
     """An event in a log entry, with the callback delivery that it causes."""
 
     offset: int  # payments first, then transfers, then commands and their operations
@@ -65,10 +64,10 @@ class Causes:
         payments = opened.entry.payments
         kinds = self._store.columns[payments["payee_account"], Column.KIND]
         is_abroad = payments["kind"] == _ABROAD  # Only its last leg names the payee.
-        payees = np.unique(payments["payee_account"][(kinds == _TILL) | (kinds == _PAYBILL)]).tolist()
+        payees = set(payments["payee_account"][(kinds == _TILL) | (kinds == _PAYBILL)].tolist())
         registered = [payee for payee in payees if self._registrations.of(payee, opened.batch.position)]
         may_confirm = np.isin(payments["payee_account"], registered) | is_abroad if registered else is_abroad
-        for offset in np.flatnonzero(may_confirm).tolist():
+        for offset in may_confirm.nonzero()[0].tolist():
             record = payments[offset]
             first = int(record["first_transfer"])
             if not record["status"] and record["legs"] and is_applied(opened.batch.outcomes[first]):
@@ -134,20 +133,22 @@ class Causes:
         entry, time_ns = opened.entry, opened.batch.timestamp_ns
         offset = len(entry.payments) + len(entry.transfers)
         for command in raft_pb2.Commands.FromString(entry.commands).commands[:]:
-            kind, found = command.put_document.kind or command.put_documents.kind, list[Operation | None]()
+            kind, count, found = command.put_documents.kind or command.put_document.kind, 1, {}
             if kind == OPERATION.name:
-                found += operations.decode_all(command.put_documents.bodies[:] or [command.put_document.body])
-            elif kind == FOLLOW_UP.name:
-                found.append(self._reversed_by(command))
+                bodies = command.put_documents.bodies[:] or [command.put_document.body]
+                count, found = len(bodies), operations.final_among(bodies)
+            elif kind == FOLLOW_UP.name and (refunded := self._reversed_by(command)) is not None:
+                found = {0: refunded}
             if found and took_effect(self._store, command, opened):
-                for at, one in enumerate(found, offset):
-                    if one is not None and operations.is_final(one) and one.callback_url:
-                        yield Cause(at, one.business, self._delivery(one, time_ns, kind), one)
-            offset += len(found) or 1
+                for at, one in found.items():
+                    if one.callback_url:
+                        yield Cause(offset + at, one.business, self._delivery(one, time_ns, kind), one)
+            offset += count
 
     def _delivery(self, operation: Operation, time_ns: int, kind: str) -> Delivery:
-        delivery = Delivery(registration_id=operation.registration_id)
+        delivery = Delivery()
         delivery.customer_accounts.extend(customers_in(self._store, operation))
+        delivery.registration_id = operation.registration_id
         delivery.account_number, delivery.key_id = operation.account_number, operation.key_id
         event, operation_id = delivery.event, operation.operation_id
         # The ID includes the end time. After a restore, the operation may end again with another result, and the
@@ -160,9 +161,11 @@ class Causes:
         return delivery
 
     def _reversed_by(self, command: raft_pb2.Command) -> Operation | None:
-        """Return the operation whose refund this command records. Such a payment has its operation's ID."""
+        """Return the ended operation whose refund this command records. Such a payment has its operation's ID."""
         follow_up = FOLLOW_UP.written_by(command)
         if follow_up is None or not follow_up.is_refunded:
             return None
         operation = operations.read(self._store, bytes.fromhex(follow_up.payment_id))
-        return operation if operation is not None and operation.transaction.payee.institution else None
+        if operation is None or not operations.is_final(operation):
+            return None
+        return operation if operation.transaction.payee.institution else None

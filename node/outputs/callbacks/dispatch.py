@@ -177,11 +177,11 @@ class Dispatcher:
         return response
 
     def _fill_event(self, event: pb.Event, stored: pb.Event, operation: Operation | None) -> None:
-        event.MergeFrom(stored)
+        event.CopyFrom(stored)
         if not event.HasField("operation"):
             add_payer_name(self._view, event)
         elif operation := operation or operations.read(self._store, event.operation.operation_id):
-            (shown := event.operation).MergeFrom(operation)  # The stored event has only the operation's ID.
+            (shown := event.operation).CopyFrom(operation)  # The stored event has only the operation's ID.
             self._shared.show(shown)
 
     def _due(self, now_ns: int, room: int, room_for_slow: int) -> Iterator[Item | Held]:

@@ -13,7 +13,7 @@ from kibubu.business.v1.operations_pb2 import Transaction
 from msgspec import Struct
 
 from node.ledger.layout import LINKED, O_CREDIT_AVAILABLE, O_DEBIT_AVAILABLE, O_STATUS
-from node.ledger.records import OFFSET_BITS, Records, reference_of
+from node.ledger.records import OFFSET_BITS, PAYMENT, TRANSFER, Records, reference_of
 from node.ledger.statuses import TransferCode
 from node.payments.kinds import terms_of
 from node.payments.prices import TAX_MARK
@@ -24,11 +24,11 @@ from node.storage.books.ledger_store import LedgerStore
 from node.storage.books.memtable import id_key, id_words
 from node.storage.books.selections import ranges
 
-_OF_PAYMENT = [
+_OF_PAYMENT = PAYMENT[[
     "id_lo", "id_hi", "amount_minor", "fee_minor", "excise_minor", "content_hash", "first_transfer", "kind", "legs",
     "status", "signer", "answer",
-]  # fmt: skip
-_OF_LEG = ["debit_account", "credit_account", "amount_minor", "reference", "code", "flags"]
+]]  # fmt: skip
+_OF_LEG = TRANSFER[["debit_account", "credit_account", "amount_minor", "reference", "code", "flags"]]
 _CHARGES = int(TransferCode.PAYEE_FEE), int(TransferCode.EXCISE_DUTY)
 
 
@@ -71,9 +71,9 @@ def _posted_in(store: LedgerStore, by_leg: dict[int, bytes], opened: OpenBatch) 
     offsets = np.flatnonzero([start + first in by_leg for first in opened.entry.payments["first_transfer"].tolist()])
     payments = opened.entry.payments.take(offsets)
     own = ranges(payments["first_transfer"].astype(np.int64), payments["legs"].astype(np.int64))
-    legs = zip(transfers.take(own)[_OF_LEG].tolist(), batch.outcomes[own].tolist(), strict=True)
+    legs = zip(transfers.take(own).view(_OF_LEG).tolist(), batch.outcomes[own].tolist(), strict=True)
     receipts = store.receipts.of_all(batch.position, offsets, batch.timestamp_ns, payments["ledger"].tolist())
-    for offset, receipt, payment in zip(offsets.tolist(), receipts, payments[_OF_PAYMENT].tolist(), strict=True):
+    for offset, receipt, payment in zip(offsets.tolist(), receipts, payments.view(_OF_PAYMENT).tolist(), strict=True):
         low, high, amount_minor, fee_minor, excise_minor, hashed, first, kind, count, status, signer, answer = payment
         terms, available_minor, charges_minor, has_taxes = terms_of(kind, signer), {}, 0, False
         is_plain = count and not (status or answer or terms.ends_abroad or terms.has_outside_party)

@@ -12,7 +12,13 @@ from contextlib import suppress
 from copy import deepcopy
 from functools import cached_property
 
-from kibubu.business.v1.operations_pb2 import STATE_PENDING, ListOperationsResponse, Operation
+from kibubu.business.v1.operations_pb2 import (
+    STATE_COMPLETED,
+    STATE_FAILED,
+    STATE_PENDING,
+    ListOperationsResponse,
+    Operation,
+)
 from kibubu.business.v1.operations_pb2 import AccountOperationsPage as Page
 
 from node.ledger.columns import Column
@@ -30,6 +36,8 @@ OPERATION = RecordType(
     is_joined=True,
 )  # fmt: skip
 _LISTED = b"\x12%c%c%c%b"  # an item of `ListOperationsResponse.operations`, with its length padded to three bytes
+# Every ended operation contains one of these encodings of its state.
+_COMPLETED, _FAILED = (Operation(state=one).SerializeToString() for one in (STATE_COMPLETED, STATE_FAILED))
 ID_BYTES = 16
 AUTHOR = "api"
 ID_SECRET_KEY = "all"
@@ -72,6 +80,12 @@ def decode_all(bodies: Sequence[bytes]) -> Sequence[Operation]:
     return operations
 
 
+def final_among(bodies: Sequence[bytes]) -> dict[int, Operation]:
+    """Return by index those stored operations that have ended. Most of the others need no decoding."""
+    likely = [at for at, body in enumerate(bodies) if _COMPLETED in body or _FAILED in body]
+    return {at: one for at, one in zip(likely, decode_all([bodies[at] for at in likely]), strict=True) if is_final(one)}
+
+
 def read_all(store: LedgerStore, operation_ids: Sequence[bytes]) -> dict[bytes, Operation]:
     """Return those operations that exist, by ID. They share their memory, as in `decode_all`."""
     valid = [one for one in operation_ids if len(one) == ID_BYTES]
@@ -81,6 +95,12 @@ def read_all(store: LedgerStore, operation_ids: Sequence[bytes]) -> dict[bytes, 
 def _by_id(operation_ids: Iterable[bytes], bodies: Iterable[bytes | None]) -> dict[bytes, Operation]:
     found = {one: body for one, body in zip(operation_ids, bodies, strict=True) if body is not None}
     return dict(zip(found, decode_all([*found.values()]), strict=True))
+
+
+def copied(operation: Operation) -> Operation:
+    """Return a copy that shares its memory with no other message."""
+    (copy := Operation()).CopyFrom(operation)
+    return copy
 
 
 def is_final(operation: Operation) -> bool:
@@ -105,8 +125,6 @@ class Draft(Transaction):
     The next batch begins only after this one's log entry is applied. Records that only these batches write are
     therefore consistent without locks: a batch reads its own writes here, and all earlier writes in the ledger.
     """
-
-    _store: LedgerStore
 
     def __init__(self, store: LedgerStore, now_ns: int, claims: set[int] | None = None) -> None:
         super().__init__(store, now_ns, AUTHOR)

@@ -1,7 +1,14 @@
 """Operations that are decoded together equal those that are decoded one at a time."""
 
 import pytest
-from kibubu.business.v1.operations_pb2 import Operation
+from kibubu.business.v1.operations_pb2 import (
+    STATE_COMPLETED,
+    STATE_FAILED,
+    STATE_PENDING,
+    STATE_UNSPECIFIED,
+    Operation,
+    State,
+)
 
 from node.ledger.documents import BODY_BYTES_MAX
 from node.service.operations import stored
@@ -30,3 +37,17 @@ async def test_reading_many_operations_finds_the_newest_versions_in_memory_and_o
     found = stored.read_all(shop.store, [*ids, bytes(16), b"", b"x" * 999, ids[0]])
     assert found == {one: stored.read(shop.store, one) for one in ids}
     assert all(map(stored.is_final, found.values()))
+
+
+def test_only_ended_operations_are_final_even_if_a_text_looks_like_an_ended_state() -> None:
+    misleading = Operation(state=STATE_COMPLETED).SerializeToString()
+    operations = [
+        Operation(state=STATE_PENDING),
+        Operation(state=STATE_FAILED),
+        Operation(state=STATE_PENDING, context=misleading),
+        Operation(state=STATE_COMPLETED),
+    ]
+    bodies = [*map(stored.OPERATION.encode, operations)]
+    assert stored.final_among(bodies) == {1: operations[1], 3: operations[3]}
+    assert stored.final_among(bodies[:1]) == {}
+    assert {*State.values()} == {STATE_UNSPECIFIED, STATE_PENDING, STATE_COMPLETED, STATE_FAILED}  # or add its encoding
