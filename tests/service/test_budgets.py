@@ -43,7 +43,7 @@ BUDGETS = {
     "save": (1, 0, 52, 31),
     "overdraft": (1, 0, 62, 52),
     "airtime": (4, 3, 138, 42),
-    "request": (4, 9, 395, 50),
+    "request": (4, 9, 385, 50),
 }
 RECORDS_MAX = 165  # A command can write many records. Requests to pay write the most.
 

@@ -237,7 +237,8 @@ class PayKind(OrderKind):
         if not operation.transaction.HasField("requester"):
             return Next(operation.expire_time_ns)
         parties.require_still_allowed(self._keys, operation)
-        return Next(operation.expire_time_ns, until=lambda: not parties.is_still_allowed(self._keys, operation))
+        kept = stored.copied(operation)
+        return Next(operation.expire_time_ns, until=lambda: not parties.is_still_allowed(self._keys, kept))
 
     def show(self, operation: pb.Operation) -> None:
         if operation.transaction.payee.institution:

@@ -128,7 +128,7 @@ class OutsidePayees:
         if transaction.quote or transaction.kind == PaymentKind.SETTLE_TO_BANK:
             return None
         if (quote := self._answers.pop(operation.operation_id, None)) is None:
-            return Next(work=partial(self._ask, operation))
+            return Next(work=partial(self._ask, stored.copied(operation)))
         _raise_refusal(quote)
         transaction.quote, transaction.rate, transaction.payee.name = quote.quote, quote.rate, quote.payee_name
         transaction.payee_amount_minor = quote.payee_amount_minor

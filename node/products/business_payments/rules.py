@@ -32,6 +32,7 @@ from node.service.operations.payment_orders import check_currency, content_hash_
 from node.service.operations.posted import Posted
 from node.service.operations.reading import Transactions
 from node.service.operations.refusals import RefusedError, refused_by
+from node.service.operations.stored import copied
 from node.service.payments.order import OK, Order, Signing
 from node.service.payments.pipeline import PaymentPipeline
 from node.service.payments.view import LedgerView
@@ -201,7 +202,8 @@ class OperationPayer:
         if payment is not None:
             return self.settle(operation, payment)
         is_validated = self._pipeline.payee_check.is_needed(valid_order(self._view, operation))
-        return Next(work=partial(self._pay_validated if is_validated else self._pay, operation, turn_account, check))
+        pay = self._pay_validated if is_validated else self._pay
+        return Next(work=partial(pay, copied(operation), turn_account, check))
 
     def settle(self, operation: Operation, payment: StoredPayment | None) -> Next | None:
         """Copy the payment's outcome into the operation. Return what to wait for if the payment is still pending.

@@ -19,7 +19,10 @@ from node.service.operations.stored import Draft
 
 
 class Next(Struct, frozen=True):
-    """Says when to advance a pending operation again, in addition to whenever it is woken."""
+    """Says when to advance a pending operation again, in addition to whenever it is woken.
+
+    A step that keeps its operation for long should keep a copy, because the operations of a call share their memory.
+    """
 
     time_ns: int = 0  # 0 for no fixed time
     # Runs after the batch is logged, and then the operation advances. It must be idempotent.

@@ -11,7 +11,6 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Container, Mapping, Sequence
 from contextlib import suppress
-from itertools import groupby
 
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1 import operations_pb2 as pb
@@ -75,12 +74,12 @@ class Lifecycle:
     def kind_of(self, operation: Operation) -> OrderKind:
         return self._kinds[operation.order.WhichOneof("kind") or ""]
 
-    def read_ahead(self, draft: OperationBatch, operations: Sequence[Operation]) -> None:
+    def read_ahead(self, draft: OperationBatch, kind: OrderKind, operations: Sequence[Operation]) -> None:
         """Read together what creating these operations will need."""
-        with suppress(Exception):  # Each operation then reads for itself, so the error fails only one.
-            draft.read_ahead(stored.OPERATION, [one.operation_id for one in operations])
-            for kind, of_kind in groupby(operations, self.kind_of):
-                kind.read_ahead(draft, [*of_kind])
+        if len(operations) > 1:
+            with suppress(Exception):  # Each operation then reads for itself, so the error fails only one.
+                draft.read_ahead(stored.OPERATION, [one.operation_id for one in operations])
+                kind.read_ahead(draft, operations)
 
     def create(self, draft: OperationBatch, key: ApiKey, operation: Operation, *, keeps_refusals: bool) -> None:
         """Create an operation.

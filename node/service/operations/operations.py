@@ -11,7 +11,14 @@ from typing import TypeVar
 
 from kibubu.business.v1 import common_pb2 as common
 from kibubu.business.v1.keys_pb2 import RIGHT_READ
-from kibubu.business.v1.operations_pb2 import Answer, DecideOperationRequest, Decision, Operation, Submission
+from kibubu.business.v1.operations_pb2 import (
+    Answer,
+    DecideOperationRequest,
+    Decision,
+    Operation,
+    Submission,
+    SubmitOperationsResponse,
+)
 
 from kibubu_shared.process.key_formats import KEYS_MAX, fingerprint_of
 from node.service.api_keys.keys import ApiKey, Keys
@@ -33,7 +40,8 @@ from node.service.rpc.raft_waits import ReadBarrier
 from node.service.settings.key_ring import KeyRing
 
 T = TypeVar("T")
-_LENGTHS_MAX = (
+_Shown = tuple[Operation, ApiKey]  # an operation, and the key to which it is shown
+_COPIED = (  # the fields that an operation takes from its submission, with their maximum lengths
     ("dialect", limits.DIALECT_CHARACTERS_MAX),
     ("idempotency_key", limits.IDEMPOTENCY_KEY_CHARACTERS_MAX),
     ("callback_url", limits.CALLBACK_URL_CHARACTERS_MAX),
@@ -81,59 +89,67 @@ class Operations:
             shown_to(key, operation.consent)
         return operation
 
-    async def submit_all(self, submissions: Sequence[Submission]) -> list[Answer]:
+    async def submit_all(
+        self, submissions: Sequence[Submission], response: SubmitOperationsResponse | None = None
+    ) -> list[Answer]:
+        """Return an answer for each submission. They are built within the response, because copying them is slow."""
         if self._ids.needs_secret():
             await self.write(self._ids.make_secret)
-        changes: list[Callable[[OperationBatch], tuple[ApiKey, Answer]]] = []
-        is_keyed, unread = self._ids.secret() is not None, list[Operation]()
-        for submission in submissions:
+        add_answer = (response or SubmitOperationsResponse()).answers.add
+        answers, pin_key = [add_answer() for _ in submissions], self._key_ring.current
+        changes: list[Callable[[OperationBatch], _Shown | None]] = []
+        unread: dict[OrderKind, list[Operation]] = {}
+        is_keyed = self._ids.secret() is not None
+        for submission, answer in zip(submissions, answers, strict=True):
             try:
                 key = parties.key_of(self._keys, submission.credential)
                 if submission.HasField("batch_slice"):
-                    changes.append(await self._store_slice(key, submission))
+                    await self._store_slice(key, submission)
+                    changes.append(lambda _: None)
                     continue
-                answer = self._new(key, submission)
-                if (prepare := self._lifecycle.kind_of(answer.operation).prepare) is not None:
-                    await self._prepare(prepare, key, answer.operation)
-                unread.append(answer.operation)
-                changes.append(partial(self._submit, key, answer, submission, is_keyed, unread))
+                kind = self._fill(new := answer.operation, key, submission, pin_key)
+                if kind.prepare is not None:
+                    await self._prepare(kind.prepare, key, new)
+                    kind = self._lifecycle.kind_of(new)
+                unread.setdefault(kind, []).append(new)
+                changes.append(partial(self._submit, key, answer, new, submission, is_keyed, unread))
             except RefusedError as error:
                 changes.append(partial(_refuse, error))
-        return [self._answer(result) for result in await self.writer.write_all(changes)]
+        for answer, result in zip(answers, await self.writer.write_all(changes), strict=True):
+            if isinstance(result, Exception):
+                answer.CopyFrom(_refusal_for(result))
+            elif result is not None:
+                self.show(*result)
+        return answers
 
-    async def _store_slice(
-        self, key: ApiKey, submission: Submission
-    ) -> Callable[[OperationBatch], tuple[ApiKey, Answer]]:
+    async def _store_slice(self, key: ApiKey, submission: Submission) -> None:
         if not submission.is_content_whole or submission.HasField("order"):
             raise RefusedError(common.REASON_INVALID, "batch_slice", "needs is_content_whole and no order")
         whole = Submission()
         whole.CopyFrom(submission)
         whole.order.submit_batch.SetInParent()
-        new = self._new(key, whole).operation
+        self._fill(new := Operation(), key, whole, self._key_ring.current)
         if stored.read(self._store, new.operation_id) is None:
             await self.kinds["submit_batch"].store_slice(key, new, submission.batch_slice)
-        return lambda _: (key, Answer())
 
-    def _new(self, key: ApiKey, submission: Submission) -> Answer:
-        for name, length_max in _LENGTHS_MAX:
-            if len(getattr(submission, name)) > length_max:
-                raise RefusedError(common.REASON_TOO_LARGE, name, f"its length must be at most {length_max}")
+    def _fill(self, new: Operation, key: ApiKey, submission: Submission, pin_key: bytes) -> OrderKind:
+        """Check a submission's form, copy it into an empty operation, and return the kind of its order."""
+        for name, length_max in _COPIED:
+            if value := getattr(submission, name):
+                if len(value) > length_max:
+                    raise RefusedError(common.REASON_TOO_LARGE, name, f"its length must be at most {length_max}")
+                setattr(new, name, value)
         order, dialect, idempotency_key = submission.order, submission.dialect, submission.idempotency_key
         if not idempotency_key:
             raise RefusedError(common.REASON_MISSING, "idempotency_key", "is required")
-        if order.WhichOneof("kind") not in self.kinds:
+        if (kind := self.kinds.get(order.WhichOneof("kind") or "")) is None:
             raise RefusedError(
                 common.REASON_MISSING, "order", "is missing, or is of a kind that this node does not support"
             )
-        answer = Answer()
-        new = answer.operation
         new.operation_id = self._ids.of(key.business, dialect, idempotency_key)
-        new.content_hash = content_hash_of(submission, self._key_ring.current)
+        new.content_hash = content_hash_of(submission, pin_key)
         new.business, new.key_id, new.maker = key.business, key.key_id, key.holder
         new.format = OPERATION.codec.format_version
-        new.dialect, new.idempotency_key = dialect, idempotency_key
-        new.callback_url, new.context = submission.callback_url, submission.context
-        new.attempt_id, new.short_code = submission.attempt_id, submission.short_code
         new.order.CopyFrom(order)
         if submission.HasField("personal_context"):
             new.personal_context.CopyFrom(personal := submission.personal_context)
@@ -148,7 +164,7 @@ class Operations:
                 raise RefusedError(common.REASON_TOO_LARGE, "personal_context", sentence)
         if submission.expire_s and order.HasField("pay"):
             new.order.pay.expire_s = submission.expire_s
-        return answer
+        return kind
 
     async def _prepare(
         self, prepare: Callable[[ApiKey, Operation], Awaitable[None]], key: ApiKey, new: Operation
@@ -164,24 +180,24 @@ class Operations:
                 new.order.refused.CopyFrom(error.refusal)
 
     def _submit(
-        self, key: ApiKey, answer: Answer, submission: Submission, is_keyed: bool, unread: list[Operation],
-        draft: OperationBatch,
-    ) -> tuple[ApiKey, Answer]:  # fmt: skip
-        if len(unread) > 1:  # The first submission of a call reads for all.
-            self._lifecycle.read_ahead(draft, unread)
-            unread.clear()
-        new = answer.operation
+        self, key: ApiKey, answer: Answer, new: Operation, submission: Submission, is_keyed: bool,
+        unread: dict[OrderKind, list[Operation]], draft: OperationBatch,
+    ) -> _Shown:  # fmt: skip
+        while unread:  # The first submission of a call reads for all.
+            self._lifecycle.read_ahead(draft, *unread.popitem())
         if (first := draft.operation(new.operation_id)) is not None:
             if not is_repeat(self._key_ring, first, submission) or not parties.concerns(key, first):
                 raise RefusedError(
                     common.REASON_DUPLICATE, "idempotency_key", "was already used for a different request"
                 )
-            return key, Answer(operation=first, duplicate=True)
+            new.CopyFrom(first)
+            answer.duplicate = True
+            return new, key
         if not is_keyed and has_id_secret(draft):  # A retry may meanwhile have been given the keyed ID.
             sentence = "the cluster has just been upgraded; nothing was applied, so try again"
             raise RefusedError(common.REASON_UNAVAILABLE, "idempotency_key", sentence, retry_after_s=1)
-        if submission.rights:
-            parties.require(key, *submission.rights)
+        if rights := submission.rights[:]:
+            parties.require(key, *rights)
         if new.ByteSize() > limits.OPERATION_BYTES_MAX:
             raise RefusedError(
                 common.REASON_TOO_LARGE, "order", f"must be at most {limits.OPERATION_BYTES_MAX} bytes in total"
@@ -190,12 +206,17 @@ class Operations:
             sentence = "this business has too many queued payments; nothing was applied, so try again"
             raise RefusedError(common.REASON_RATE_LIMITED, "order", sentence, retry_after_s=1)
         self._lifecycle.create(draft, key, new, keeps_refusals=submission.keeps_refusals)
-        return key, answer
+        return new, key
 
     async def decide(self, request: DecideOperationRequest, operator: str = "") -> Answer:
         """Approve, reject or cancel an operation. `operator` is a certificate's name, which replaces the credential."""
         (result,) = await self.writer.write_all([partial(self._decide, request, operator)])
-        return self._answer(result)
+        if isinstance(result, Exception):
+            return _refusal_for(result)
+        key, answer = result
+        if answer.HasField("operation"):
+            self.show(answer.operation, key)
+        return answer
 
     def _decide(
         self, request: DecideOperationRequest, operator: str, draft: OperationBatch
@@ -226,16 +247,12 @@ class Operations:
         )
         return Answer(refusal=error.refusal)  # Raising the error would roll back the advance.
 
-    def _answer(self, result: tuple[ApiKey | None, Answer] | Exception) -> Answer:
-        if isinstance(result, Exception):
-            return Answer(refusal=result.refusal if isinstance(result, RefusedError) else _FAULT)
-        key, answer = result
-        if answer.HasField("operation"):
-            self.show(answer.operation, key)
-        return answer
+
+def _refusal_for(error: Exception) -> Answer:
+    return Answer(refusal=error.refusal if isinstance(error, RefusedError) else _FAULT)
 
 
-def _refuse(error: RefusedError, _: OperationBatch) -> tuple[ApiKey, Answer]:
+def _refuse(error: RefusedError, _: OperationBatch) -> None:
     raise error
 
 
@@ -245,9 +262,9 @@ def content_hash_of(submission: Submission, pin_key: bytes) -> bytes:
     It is keyed, because an order may contain a code that is short enough to guess from a plain hash.
     """
     order = b"" if submission.is_content_whole else submission.order.SerializeToString(deterministic=True)
-    hash_key, key_id = _hash_key(pin_key)
-    content = b"%d:%b%b" % (len(order), order, submission.content)
-    return hashlib.blake2b(content, digest_size=16, key=hash_key).digest() + key_id
+    keyed, key_id = _keyed_hash(pin_key)
+    (hashed := keyed.copy()).update(b"%d:%b%b" % (len(order), order, submission.content))
+    return hashed.digest() + key_id
 
 
 def is_repeat(ring: KeyRing, first: Operation, submission: Submission) -> bool:
@@ -256,13 +273,13 @@ def is_repeat(ring: KeyRing, first: Operation, submission: Submission) -> bool:
     If its hash key was lost, the orders are compared instead.
     """
     for pin_key in ring.all:
-        if first.content_hash.endswith(_hash_key(pin_key)[1]):
+        if first.content_hash.endswith(_keyed_hash(pin_key)[1]):
             return first.content_hash == content_hash_of(submission, pin_key)
     return first.order == submission.order
 
 
 @lru_cache(KEYS_MAX)
-def _hash_key(pin_key: bytes) -> tuple[bytes, bytes]:
-    """Derive the hash key from a PIN key. Return it with its ID, which is appended to each hash."""
+def _keyed_hash(pin_key: bytes) -> tuple[hashlib.blake2b, bytes]:
+    """Derive the hash key from a PIN key. Return an empty hash with that key, and the ID that ends each hash."""
     hash_key = hmac.digest(pin_key, b"kibubu operations", "sha256")
-    return hash_key, bytes.fromhex(fingerprint_of(hash_key))
+    return hashlib.blake2b(digest_size=16, key=hash_key), bytes.fromhex(fingerprint_of(hash_key))

@@ -29,7 +29,8 @@ class OperationsServicer(Servicer, operations_pb2_grpc.OperationsServiceServicer
     @leader_only
     async def SubmitOperations(self, request: pb.SubmitOperationsRequest, context: Any) -> pb.SubmitOperationsResponse:
         check_count("submissions", len(request.submissions), SUBMISSIONS_IN_CALL_MAX)
-        return pb.SubmitOperationsResponse(answers=await self._operations.submit_all(request.submissions))
+        await self._operations.submit_all(request.submissions[:], response := pb.SubmitOperationsResponse())
+        return response
 
     async def GetOperations(self, request: pb.GetOperationsRequest, context: Any) -> pb.GetOperationsResponse:
         check_count("lookups", len(request.lookups), LOOKUPS_IN_CALL_MAX)

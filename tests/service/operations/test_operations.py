@@ -119,3 +119,18 @@ async def test_one_change_more_than_a_round_takes_goes_into_the_next(shop: Shop)
     for above in (0, 1):
         changes = [lambda draft: draft] * (limits.ROUND_CHANGES_MAX + above)
         assert len({*await shop.business.operations.writer.write_all(changes)}) == 1 + above
+
+
+async def test_answers_of_one_call_keep_their_order_and_a_refusal_shows_no_operation(shop: Shop) -> None:
+    order, other = pay(shop.customer, shop.till), pay(shop.friend, shop.till)
+    accepted, too_long, repeated, conflicting = await shop.submit_all([
+        shop.submission(order, idempotency_key="a", context=b"first"),
+        shop.submission(other, idempotency_key="b", short_code="1" * 99),
+        shop.submission(order, idempotency_key="a", short_code="1"),
+        shop.submission(other, idempotency_key="a"),
+    ])  # fmt: skip
+    assert repeated.duplicate
+    assert repeated.operation == accepted.operation
+    assert (too_long.refusal.field, conflicting.refusal.field) == ("short_code", "idempotency_key")
+    assert not too_long.HasField("operation")
+    assert not conflicting.HasField("operation")
