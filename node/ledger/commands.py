@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from typing import Any, Protocol
 
 import numpy as np
+from blake3 import blake3
 from google.protobuf.unknown_fields import UnknownFieldSet
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
@@ -25,6 +26,7 @@ from node.ledger.tiers import Tiers
 from node.ledger.usage import BELOW_SIM, SIM_SHIFT, TIER_MASK
 
 HANDLES_MAX = 8  # the most handles that an account has at once
+_REQUEST_ID_HEAD, _ACTION_AT, _PUT_DOCUMENTS_TAG = b"\n\x10", 18, b"\x92\x02"  # in an encoded Command
 PHONE = "msisdn"
 OWNER = "owner"  # the key of a sub-account's only handle, which the ledger itself adds
 FORMER = "former-"  # prefixes a removed handle's key in the account's profile
@@ -67,8 +69,10 @@ def content_of(written: bytes) -> bytes:
     """Return the hash by which a retry is matched with the original command.
 
     It covers the command's bytes in the log, which are the same on all nodes. A re-encoding could differ between
-    protobuf versions.
+    protobuf versions. BLAKE2b is too slow for a write of many documents, but earlier releases stored it for the others.
     """
+    if written.startswith(_PUT_DOCUMENTS_TAG, _ACTION_AT) and written.startswith(_REQUEST_ID_HEAD):
+        return blake3(written).digest(16)
     return hashlib.blake2b(written, digest_size=16).digest()
 
 

@@ -14,14 +14,16 @@ from typing import Protocol
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger import ruleset, tiers
-from node.ledger.history import Document, Facts, History
+from node.ledger.history import ByKey, Document, Facts, History
 from node.ledger.statuses import CommandStatus as C
 from node.ledger.tiers import TierError, Tiers, parse_tiers
 
 BODY_BYTES_MAX = 64 * 1_024
 AUTHOR_BYTES_MAX = 64
 KIND_FORM = re.compile(r"[a-z][a-z0-9_-]{0,31}", re.ASCII)
-KEY_FORM = re.compile(r"[0-9A-Za-z_.:/-]{1,64}", re.ASCII)
+KEY_LENGTH_MAX = 64
+KEY_FORM = re.compile(rf"[0-9A-Za-z_.:/-]{{1,{KEY_LENGTH_MAX}}}", re.ASCII)
+_KEY_BYTES = bytes(code for code in range(128) if KEY_FORM.fullmatch(chr(code)))
 READ_BY_LEDGER = frozenset({tiers.KIND, ruleset.KIND})  # the kinds that `tiers_after` parses
 _OK = C.OK
 
@@ -49,15 +51,14 @@ def put_document(
             readers.tiers = tiers_after(kind, document.key, document.body, readers.tiers)
         except TierError:
             return C.DOCUMENT_BREAKS_ITS_RULES, document.version - 1
-    facts.set_document(document)
+    facts.set_documents(kind, {document.key: document})
     return _OK, document.version
 
 
 def next_document(
-    history: History, unstored: dict[tuple[str, str], Document], put: raft_pb2.PutDocument, position: int,
-    timestamp_ns: int,
-) -> Document | tuple[C, int]:  # fmt: skip
-    """Return the version that a write would add, or its refusal. `unstored` holds its group's earlier writes."""
+    history: History, unstored: ByKey, put: raft_pb2.PutDocument, position: int, timestamp_ns: int
+) -> Document | tuple[C, int]:
+    """Return the version that a write would add, or its refusal. `unstored` has its group's writes of that kind."""
     kind, key, body, author = _checked_kind(put.kind), put.key, put.body, _checked_author(put.author)
     if not kind:
         return C.DOCUMENT_KIND_MALFORMED, 0
@@ -67,7 +68,7 @@ def next_document(
         return C.DOCUMENT_TOO_LARGE, 0
     if not author:
         return C.DOCUMENT_AUTHOR_MALFORMED, 0
-    before = unstored.get((kind, key))
+    before = unstored.get(key)
     version = history.document_version(kind, key) if before is None else before.version
     if put.replaces_version != version and put.HasField("replaces_version"):
         return C.DOCUMENT_VERSION_DIFFERS, version
@@ -75,23 +76,24 @@ def next_document(
 
 
 def next_documents(
-    history: History, unstored: dict[tuple[str, str], Document], put: raft_pb2.PutDocuments, position: int,
-    timestamp_ns: int,
-) -> list[Document] | tuple[C, int]:  # fmt: skip
+    history: History, unstored: ByKey, put: raft_pb2.PutDocuments, position: int, timestamp_ns: int
+) -> ByKey | tuple[C, int]:
     """Do `next_document` for a write of many documents, none of which its group may have written already."""
     keys, bodies, versions = put.keys[:], put.bodies[:], put.replaces_versions[:]
     if not (kind := _checked_kind(put.kind)):
         return C.DOCUMENT_KIND_MALFORMED, 0
-    if not 0 < len(set(keys)) == len(keys) == len(bodies) == len(versions) or not all(map(KEY_FORM.fullmatch, keys)):
+    if not 0 < len(set(keys)) == len(keys) == len(bodies) == len(versions):
+        return C.DOCUMENT_KEY_MALFORMED, 0
+    if not all(keys) or max(map(len, keys)) > KEY_LENGTH_MAX or "".join(keys).encode().translate(None, _KEY_BYTES):
         return C.DOCUMENT_KEY_MALFORMED, 0
     if max(map(len, bodies)) > BODY_BYTES_MAX:
         return C.DOCUMENT_TOO_LARGE, 0
     if not (author := _checked_author(put.author)):
         return C.DOCUMENT_AUTHOR_MALFORMED, 0
-    if history.current_versions(kind, keys) != versions or (unstored and any((kind, key) in unstored for key in keys)):
+    if history.current_versions(kind, keys) != versions or (unstored and not unstored.keys().isdisjoint(keys)):
         return C.DOCUMENT_VERSION_DIFFERS, 0
     writes = zip(keys, versions, bodies, strict=True)
-    return [Document(kind, key, version + 1, body, author, position, timestamp_ns) for key, version, body in writes]
+    return {key: Document(kind, key, old + 1, body, author, position, timestamp_ns) for key, old, body in writes}
 
 
 # Kinds and authors repeat. These caches save the check, and let the documents in memory share one string.

@@ -11,28 +11,27 @@ A refused group uses up its request IDs and its transfer IDs, like any refusal. 
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from functools import cached_property
 from typing import NamedTuple
 
-import numpy as np
 from kibubu.raft.v1 import raft_pb2
 from msgspec.structs import replace
 
 from node.ledger import layout
 from node.ledger.commands import Accounts, apply_command, content_of, is_request_id
 from node.ledger.documents import READ_BY_LEDGER, next_document, next_documents, put_document
-from node.ledger.entry import Entry, MalformedEntryError
-from node.ledger.history import CommandOutcome, Document, Facts, History, Int64s, StoredCommand
+from node.ledger.entry import MalformedEntryError
+from node.ledger.history import ByKey, CommandOutcome, Document, Facts, History, Int64s, StoredCommand
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import CommandStatus, Status
 
 _STATUS_MASK = 0xFFFF
 _OK, _FAILED = CommandStatus.OK, (CommandStatus.GROUP_FAILED, 0)
 Result = tuple[CommandStatus, int]  # of a write, with its last document's version afterwards
-
-_CHECKED_TOGETHER_MIN = 4  # with fewer commands, it is cheaper to look up each request ID
+Writes = tuple[list[tuple[str, ByKey]], list[Result]]  # each command's kind and documents, and each one's result
+Claimed = defaultdict[str, set[str]]  # keys by kind
 
 
 class Group(NamedTuple):
@@ -63,39 +62,39 @@ def _groups_in(section: raft_pb2.Commands, transfers: int) -> list[Group]:
 
 
 def _check_group_writes(
-    history: History,
-    commands: Sequence[raft_pb2.Command],
-    claimed: set[tuple[str, str]],
-    position: int,
-    timestamp_ns: int,
-) -> tuple[list[Document], list[Result]]:
+    history: History, commands: Sequence[raft_pb2.Command], claimed: Claimed | None, position: int, timestamp_ns: int
+) -> Writes:
     """Return the documents that a group would write, or none if it is refused, and the result of each write.
 
     `claimed` names the documents that other groups may still write. This group's are added unless it is refused.
     """
-    newest, documents, results = dict[tuple[str, str], Document](), list[Document](), list[Result]()
+    newest: defaultdict[str, ByKey] = defaultdict(dict)
+    documents, results = [], []
     for command in commands:
         if command.HasField("put_documents"):
-            found = next_documents(history, newest, command.put_documents, position, timestamp_ns)
+            kind = (many := command.put_documents).kind
+            found = next_documents(history, newest[kind], many, position, timestamp_ns)
         else:
-            single = next_document(history, newest, command.put_document, position, timestamp_ns)
-            found = [single] if isinstance(single, Document) else single
+            kind = (put := command.put_document).kind
+            single = next_document(history, newest[kind], put, position, timestamp_ns)
+            found = {single.key: single} if isinstance(single, Document) else single
         if isinstance(found, tuple):
             refusal = found
         else:
-            for one in found:
-                newest[one.kind, one.key] = one
-            last = found[-1]
-            if claimed and not claimed.isdisjoint([(one.kind, one.key) for one in found]):
+            newest[kind] |= found
+            last = next(reversed(found.values()))
+            if claimed and not claimed[kind].isdisjoint(found):
                 refusal = CommandStatus.DOCUMENT_VERSION_DIFFERS, last.version - 1
-            elif last.kind in READ_BY_LEDGER:  # These change the rules by which the group's own transfers are decided.
+            elif kind in READ_BY_LEDGER:  # These change the rules by which the group's own transfers are decided.
                 refusal = CommandStatus.DOCUMENT_BREAKS_ITS_RULES, last.version - 1
             else:
-                documents += found
+                documents.append((kind, found))
                 results.append((_OK, last.version))
                 continue
         return [], [refusal if at == len(results) else _FAILED for at in range(len(commands))]
-    claimed.update(newest)
+    if claimed is not None:
+        for kind, found in documents:
+            claimed[kind].update(found)
     return documents, results
 
 
@@ -123,30 +122,30 @@ def name_group_refusals(outcomes: Int64s, refused: Sequence[Group]) -> None:
 
 def _groups_have_moved(outcomes: Int64s, groups: Sequence[Group]) -> list[bool]:
     """Return for each group whether this entry applied its transfers. A chain's first member answers for all."""
-    firsts = outcomes[np.array([group.transfers.start for group in groups], np.int64), layout.O_STATUS]
-    moved: list[bool] = (firsts & (_STATUS_MASK | layout.DUPLICATE) == layout.OK).tolist()
-    return moved
+    mask = _STATUS_MASK | layout.DUPLICATE
+    return [outcomes.item(group.transfers.start, layout.O_STATUS) & mask == layout.OK for group in groups]
 
 
 class EntryCommands:
     """Call `begin` before the entry's transfers are applied, and `finish` after them."""
 
     def __init__(
-        self, accounts: Accounts, history: History, facts: Facts, entry: Entry, position: int, timestamp_ns: int
-    ) -> None:
+        self, accounts: Accounts, history: History, facts: Facts, packed: bytes, transfers: int, position: int,
+        timestamp_ns: int,
+    ) -> None:  # fmt: skip
         self._accounts, self._history, self._facts = accounts, history, facts
         self._position, self._timestamp_ns = position, timestamp_ns
-        section = raft_pb2.Commands.FromString(entry.commands)
+        section = raft_pb2.Commands.FromString(packed)
         # Older nodes ignore the groups, so every node must until all are upgraded.
-        self._groups = _groups_in(section, len(entry.transfers)) if accounts.tiers.rules >= ATOMIC_GROUPS else []
+        self._groups = _groups_in(section, transfers) if accounts.tiers.rules >= ATOMIC_GROUPS else []
         self._commands = section.commands[:]
-        self._written = raft_pb2.WrittenCommands.FromString(entry.commands).commands[:]
+        self._written = raft_pb2.WrittenCommands.FromString(packed).commands[:]
         self._ids = [command.request_id for command in self._commands]
-        self._are_new = len(self._ids) >= _CHECKED_TOGETHER_MIN and _are_valid_and_new(history, self._ids)
+        self._are_new = _are_valid_and_new(history, self._ids)
         self._outcomes = [CommandOutcome(CommandStatus.GROUP_FAILED, 0, position, timestamp_ns)] * len(self._ids)
         self.passed: list[Group] = []  # the groups that their transfers will decide
         self.refused: list[Group] = []  # the groups whose transfers must fail
-        self._writes: list[tuple[list[Document], list[Result]]] = []  # of each passed group
+        self._writes: list[Writes] = []  # of each passed group
 
     def begin(self) -> None:
         """Apply everything that depends on no transfer, and check the writes of the other groups."""
@@ -160,9 +159,9 @@ class EntryCommands:
             elif group.has_transfers:
                 waiting.append(group)
             else:
-                self._store(group, *self._check(group, set()))
+                self._store(group, *self._check(group))
         self._apply_each(range(done, len(self._commands)))
-        claimed = set[tuple[str, str]]()
+        claimed: Claimed = defaultdict(set)
         for group in waiting:
             documents, results = self._check(group, claimed)
             if documents:
@@ -189,7 +188,7 @@ class EntryCommands:
                 result = put_document(accounts, history, facts, command.put_document, self._position, timestamp_ns)
             elif action == "put_documents":
                 alone = Group(slice(at, at + 1), slice(0, 0))
-                self._store(alone, *self._check(alone, set()))
+                self._store(alone, *self._check(alone))
                 continue
             else:
                 result = apply_command(accounts, history, facts, command, action, timestamp_ns)
@@ -227,13 +226,13 @@ class EntryCommands:
     def _uses(self) -> Counter[bytes]:
         return Counter(self._ids)
 
-    def _check(self, group: Group, claimed: set[tuple[str, str]]) -> tuple[list[Document], list[Result]]:
+    def _check(self, group: Group, claimed: Claimed | None = None) -> Writes:
         commands = self._commands[group.commands]
         return _check_group_writes(self._history, commands, claimed, self._position, self._timestamp_ns)
 
-    def _store(self, group: Group, documents: Sequence[Document], results: Sequence[Result]) -> None:
-        for document in documents:
-            self._facts.set_document(document)
+    def _store(self, group: Group, documents: Sequence[tuple[str, ByKey]], results: Sequence[Result]) -> None:
+        for kind, by_key in documents:
+            self._facts.set_documents(kind, by_key)
         self._remember(group.commands.start, results)
 
     def _remember(self, first: int, results: Sequence[Result]) -> None:

@@ -12,6 +12,7 @@ import numpy as np
 import numpy.typing as npt
 from msgspec import Struct
 
+from node.ledger.entry import Entry
 from node.ledger.statuses import CommandStatus
 
 Int64s = npt.NDArray[np.int64]
@@ -54,6 +55,9 @@ class Document(Struct, frozen=True, gc=False):
     timestamp_ns: int
 
 
+ByKey = dict[str, Document]  # documents of one kind
+
+
 class StoredCommand(Struct, frozen=True, gc=False):
     """The stored outcome of a command, with the hash of its content for recognising retries."""
 
@@ -88,6 +92,7 @@ class AppliedBatch:
     # (reference, final state) of the pending transfers that ended
     ended: list[tuple[int, int]] = field(default_factory=list)
     released: dict[int, Reservation] = field(default_factory=dict)  # what those transfers had reserved, by reference
+    decoded: Entry | None = field(default=None, init=False, repr=False, compare=False)  # kept from applying `entry`
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,7 +153,7 @@ class Facts(Protocol):
 
     def set_profile(self, account_number: int, profile: Profile) -> None: ...
 
-    def set_document(self, document: Document) -> None: ...
+    def set_documents(self, kind: str, documents: ByKey) -> None: ...
 
     def destroy_key(self, erasure: Erasure) -> None: ...
 

@@ -47,6 +47,7 @@ from node.ledger.usage import BEFORE_FIELDS
 CHAIN_START = bytes(32)
 STATE_HASH_EVERY = 1_000  # the state's hash is kept at multiples of this position, on every node
 STATE_HASHES_MAX = 4_096
+_JOINED_BYTES_MAX = 128 << 10  # BLAKE3 is much faster on one piece, which pays for copying this much
 _ENDS = int(TransferFlag.POST | TransferFlag.VOID)
 _DUPLICATE = int(OutcomeFlag.DUPLICATE)
 _ANSWERED = struct.Struct("<qq")  # a command's status and account number
@@ -187,9 +188,9 @@ class LedgerState:
         outcomes = np.zeros((len(entry.transfers), OUTCOME_WORDS), dtype=np.int64)
         batch = AppliedBatch(position, timestamp_ns, b"", outcomes, tuple(expired), b"")
         batch.ended += [(reference, layout.EXPIRED) for reference in expired]
-        batch.released.update(expired)
-        commands = EntryCommands(self, history, facts, entry, position, timestamp_ns) if entry.commands else None
-        if commands is not None:
+        batch.decoded, batch.released, commands = entry, expired, None
+        if packed := entry.commands:
+            commands = EntryCommands(self, history, facts, packed, len(entry.transfers), position, timestamp_ns)
             commands.begin()
         if len(entry.payments):
             batch.pin_tries = self._apply_verdicts(entry)
@@ -201,7 +202,7 @@ class LedgerState:
             self._apply_transfers(batch, words_of(entry.transfers), int(entry.scored), history, commands)
         if commands is not None:
             batch.command_outcomes = commands.finish(outcomes)
-            self.commands_hash = commands_hash(self.commands_hash, entry.commands, batch.command_outcomes)
+            self.commands_hash = commands_hash(self.commands_hash, packed, batch.command_outcomes)
         self.rows.check_all_were_held()
         return batch
 
@@ -325,13 +326,12 @@ def words_of(transfers: Records) -> Int64s:
 
 def chain_hash(previous: bytes, batch: AppliedBatch) -> bytes:
     """Return the next hash of the chain: BLAKE3 of the previous hash, position, time, entry, outcomes and expiries."""
-    digest = blake3(previous)
-    digest.update(batch.position.to_bytes(8, "little") + batch.timestamp_ns.to_bytes(8, "little"))
-    digest.update(batch.entry)
-    digest.update(np.frombuffer(batch.outcomes, np.uint8).data)
-    if batch.expired:
-        digest.update(np.array(batch.expired, dtype="<i8").tobytes())
-    return digest.digest()
+    numbers = batch.position.to_bytes(8, "little") + batch.timestamp_ns.to_bytes(8, "little")
+    expired = np.array(batch.expired, dtype="<i8").tobytes() if batch.expired else b""
+    if len(batch.entry) <= _JOINED_BYTES_MAX:
+        return blake3(b"".join((previous, numbers, batch.entry, batch.outcomes.tobytes(), expired))).digest()
+    outcomes = np.frombuffer(batch.outcomes, np.uint8).data
+    return blake3(previous + numbers).update(batch.entry).update(outcomes).update(expired).digest()
 
 
 def commands_hash(previous: bytes, commands: bytes, outcomes: Sequence[CommandOutcome]) -> bytes:
@@ -339,7 +339,5 @@ def commands_hash(previous: bytes, commands: bytes, outcomes: Sequence[CommandOu
 
     Handles, profiles and documents are derived from these, so they need no hash of their own.
     """
-    digest = blake3(previous)
-    digest.update(commands)
-    digest.update(b"".join([_ANSWERED.pack(outcome.status, outcome.account_number) for outcome in outcomes]))
-    return digest.digest()
+    answers = [_ANSWERED.pack(outcome.status, outcome.account_number) for outcome in outcomes]
+    return blake3(b"".join([previous, commands, *answers])).digest()

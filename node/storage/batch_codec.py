@@ -110,4 +110,4 @@ def first_seen_in(opened: OpenBatch, offset: int) -> FirstSeen:
 def open_batch(batch: AppliedBatch) -> OpenBatch:
     if not batch.entry:
         raise BrokenHistoryError(f"the entry at {batch.position} is a no-op and holds no transfers")
-    return OpenBatch(batch, decode_entry(batch.entry))
+    return OpenBatch(batch, batch.decoded or decode_entry(batch.entry))

@@ -77,8 +77,9 @@ class PlainHistory:
     def document(self, kind: str, key: str) -> Document | None:
         return self.documents.get((kind, key), [None])[-1]
 
-    def set_document(self, document: Document) -> None:
-        self.documents.setdefault((document.kind, document.key), []).append(document)
+    def set_documents(self, kind: str, documents: dict[str, Document]) -> None:
+        for key, document in documents.items():
+            self.documents.setdefault((kind, key), []).append(document)
 
     def destroy_key(self, erasure: Erasure) -> None:
         """Keys are not part of the history."""

@@ -7,7 +7,9 @@ import pytest
 from blake3 import blake3
 
 from node.ledger.columns import RowMark
+from node.ledger.history import AppliedBatch
 from node.ledger.rows import RowReader, Rows
+from node.ledger.state import chain_hash
 from node.ledger.state_digest import StateDigest, digest_row
 from tests.ledger.building import commands_entry, create, transfer, transfers_entry
 from tests.ledger.plain_history import PlainLedger
@@ -123,3 +125,10 @@ def test_hashes_that_were_prepared_are_those_of_the_state_alone() -> None:
             assert state.hashes[state.position] == blake3(state.commands_hash + rows + bytes(8)).digest()
             kept += 1
     assert kept == 5
+
+
+@pytest.mark.parametrize("size", [0, 128 << 10, (128 << 10) + 1])
+def test_small_and_large_entries_extend_the_chain_alike(size: int) -> None:
+    batch = AppliedBatch(1, 2, b"e" * size, np.arange(3, 11).reshape(1, 8), (11, 12), b"")
+    hashed = b"p" * 32 + np.arange(1, 3).tobytes() + batch.entry + np.arange(3, 13).tobytes()
+    assert chain_hash(b"p" * 32, batch) == blake3(hashed).digest()

@@ -15,7 +15,6 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
-from operator import itemgetter
 from typing import Any
 
 from blake3 import blake3
@@ -33,6 +32,7 @@ _VERSION_MAX = (1 << 64) - 1
 _VERSION_BYTES, _DIGEST_BYTES = 8, 16
 _ARCHIVED = 0x8000  # a flag in the author's length
 
+Versions = dict[str, list[Document]]  # of one kind, by key, oldest first
 Writes = dict[tuple[str, str], list[bytes]]  # the bodies that one entry's commands write, by kind and key
 
 
@@ -48,15 +48,18 @@ class Gaps:
         self._environment = environment
         self._gaps: dict[str, tuple[bytes, bytes]] = {}
 
-    def first_with(self, database: Any, family: str, prefix: bytes) -> tuple[bytes, bytes] | None:
-        """Return the first stored key with this prefix and its value, or None. Each family belongs to one database."""
+    def first_with(self, database: Any, family: str, prefix: bytes, last: bytes = b"") -> tuple[bytes, bytes] | None:
+        """Return the first stored key with this prefix, or between it and `last`, and its value, or None.
+
+        Each family belongs to one database.
+        """
         gap = self._gaps.get(family)
-        if gap is not None and gap[0] <= prefix < gap[1] and not gap[1].startswith(prefix):
+        if gap is not None and gap[0] <= prefix < gap[1] and last < gap[1] and not gap[1].startswith(prefix):
             return None
         with self._environment.begin() as txn:
             cursor = txn.cursor(database)
             following = cursor.key() if cursor.set_range(prefix) else b""
-            if following and following.startswith(prefix):
+            if following and (following.startswith(prefix) or following <= last):
                 return following, cursor.value()
         if len(self._gaps) >= GAPS_MAX:
             self._gaps.clear()
@@ -86,7 +89,7 @@ def writes_in(stored_batch: bytes) -> Writes:
 
 
 def archived_form(value: bytes) -> bytes:
-    """Return a value of `items` with a digest in place of the body."""
+    """Return a value of `document_items` with a digest in place of the body."""
     position, timestamp_ns, author_bytes = _VALUE.unpack_from(value)
     head, body_at = _VALUE.pack(position, timestamp_ns, author_bytes | _ARCHIVED), _VALUE.size + author_bytes
     return head + value[_VALUE.size : body_at] + _digest(value[body_at:])
@@ -100,18 +103,15 @@ def _of_key(kind: str, key: str) -> bytes:
     return f"{kind}\0{key}\0".encode()
 
 
-def items(of_keys: Iterable[list[Document]]) -> list[tuple[bytes, bytes]]:
-    """Encode the versions of these documents as (key, value) pairs in key order."""
-    found = [
-        (
-            _of_key(one.kind, one.key) + (_VERSION_MAX - one.version).to_bytes(_VERSION_BYTES),
-            _head(one.position, one.timestamp_ns, one.author) + one.body,
-        )
-        for of_key in of_keys
-        for one in of_key
-    ]
-    found.sort(key=itemgetter(0))
-    return found
+def document_items(kind: str, of_kind: Versions) -> list[tuple[bytes, bytes]]:
+    """Encode these versions as (key, value) pairs in key order."""
+    items = []
+    for key in sorted(of_kind):
+        prefix = f"{kind}\0{key}\0".encode()
+        for one in reversed(of_kind[key]):
+            stored_key = prefix + (_VERSION_MAX - one.version).to_bytes(_VERSION_BYTES)
+            items.append((stored_key, _head(one.position, one.timestamp_ns, one.author) + one.body))
+    return items
 
 
 @lru_cache(maxsize=256)  # An entry writes many documents.
@@ -137,11 +137,13 @@ def newest(gaps: Gaps, database: Any, kind: str, key: str) -> Document | None:
 
 
 def newest_versions(txn: Any, database: Any, kind: str, keys: Iterable[str]) -> dict[str, int]:
-    """Return the current version of each of these documents that exists."""
-    numbers = {}
+    """Return the current version of each of these documents that exists. New keys in one gap share a seek."""
+    numbers, found = {}, b""
     with txn.cursor(database) as cursor:
-        for key in keys:
-            if cursor.set_range(prefix := _of_key(kind, key)) and (found := cursor.key()).startswith(prefix):
+        for key in sorted(keys):
+            if found < (prefix := f"{kind}\0{key}\0".encode()):
+                found = cursor.key() if cursor.set_range(prefix) else _BEHIND_ALL
+            if found.startswith(prefix):
                 verified_value("documents", found, cursor.value())
                 numbers[key] = _VERSION_MAX - int.from_bytes(found[-_VERSION_BYTES:])
     return numbers

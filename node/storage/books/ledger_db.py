@@ -45,6 +45,7 @@ from node.ledger.history import (
     Profile,
     StoredCommand,
 )
+from node.ledger.records import OFFSET_BITS
 from node.storage.archive.catalog import FOLDER, Catalog, Segment
 from node.storage.archive.copies import ImageWithArchive
 from node.storage.archive.reader import BATCHES_KEPT_MAX, ArchiveReader
@@ -83,7 +84,7 @@ from node.storage.books.memtable import (
 )
 from node.storage.books.row_store import ChunkRowStore
 from node.storage.books.scrub import check_copy
-from node.storage.disk.checksums import CHECKSUM_BYTES, add_checksum, verified_value
+from node.storage.disk.checksums import CHECKSUM_BYTES, add_checksum, verified_value, with_checksums
 from node.storage.disk.database_image import DatabaseImage, clear_slack
 from node.storage.disk.host import SYSTEM_HOST, Host
 
@@ -400,9 +401,7 @@ class LedgerDb:
         )
 
     def has_request_between(self, first_id: bytes, last_id: bytes) -> bool:
-        with self._env.begin() as txn:
-            cursor = txn.cursor(self._db["requests"])
-            return bool(cursor.set_range(first_id) and cursor.key() <= last_id)
+        return self._gaps.first_with(self._db["requests"], "applying", first_id, last_id) is not None
 
     def document_version(self, kind: str, key: str) -> int:
         found = documents.newest(self._gaps, self._db["documents"], kind, key)
@@ -501,7 +500,8 @@ class LedgerDb:
     def archive_documents(self, versions: Sequence[Document], position: int) -> None:
         """Replace the bodies of these versions, whose entries are archived, and store how far that work has come."""
         with self._env.begin(write=True, db=self._db["documents"]) as txn:
-            for key, value in documents.items([one] for one in versions):
+            items = [item for one in versions for item in documents.document_items(one.kind, {one.key: [one]})]
+            for key, value in sorted(items):
                 if len(shorter := documents.archived_form(value)) < len(value):
                     txn.delete(key)  # Only a deletion merges pages that have become sparse.
                     txn.put(key, add_checksum(key, shorter))
@@ -531,8 +531,7 @@ class LedgerDb:
             def put_all(db: str, items: Iterable[tuple[bytes, Any]], *, append: bool = False) -> None:
                 """Write the items, checksumming one at a time. All at once would double a checkpoint's memory."""
                 with txn.cursor(self._db[db]) as cursor:
-                    sealed = ((key, add_checksum(key, value)) for key, value in items)
-                    cursor.putmulti(sealed, append=append)
+                    cursor.putmulti(with_checksums(items), append=append)
 
             batches = memtable.batches.values()
             put_all("batches", ((number_key(batch.position), encode_batch(batch)) for batch in batches), append=True)
@@ -548,7 +547,8 @@ class LedgerDb:
             put_all("pending", ((number_key(ref), value) for ref, value in sorted(checkpoint.pending.items())))
             put_all(closings.NAME, (item for finish in memtable.closings for item in finish()))
             for reference in memtable.ended:
-                txn.delete(number_key(reference), db=self._db["pending"])
+                if reference >> OFFSET_BITS not in memtable.batches:  # A newer one was never stored as pending.
+                    txn.delete(number_key(reference), db=self._db["pending"])
             for handle in (handle for handle, number in memtable.handles.items() if not number):
                 txn.delete(handle_key(*handle), db=self._db["handles"])
             put_all(personal_data.KEYS_DATABASE, personal_data.key_items(memtable))

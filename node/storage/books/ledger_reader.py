@@ -35,6 +35,7 @@ from node.ledger.statuses import PaymentStatus
 from node.payments import receipts
 from node.payments.receipts import POSITIONS, ParsedReceipt, Receipts
 from node.storage.batch_codec import BatchBytes, OpenBatch, chain_hash_of, decode_batch, first_seen_in, open_batch
+from node.storage.books.documents import Versions
 from node.storage.books.ledger_db import LedgerDb
 from node.storage.books.long_readers import GrowthGuard
 from node.storage.books.memtable import Memtable, id_key, id_words
@@ -60,6 +61,7 @@ from node.storage.books.verify import VerifyReport, verify_history
 T = TypeVar("T")
 _OFFSET_MASK = (1 << OFFSET_BITS) - 1
 _FIRST_GENERATION = Generation()
+_NO_VERSIONS: Versions = {}
 DOCUMENTS_PAGE_MAX = 1_000
 NO_LAST_KEY = "\U0010ffff"  # sorts after every key
 LEDGER_HASH_FORM = 1  # increase this when the hash's input changes, because releases run side by side
@@ -82,8 +84,6 @@ class LedgerReader:
     _applied_position: int
     _active: Memtable
     _flushing: Memtable | None
-    # a cache, because payments are read in log order and opening copies the commands
-    _last_opened: OpenBatch | None = None
     _generations: tuple[Generation, ...]  # all generations after the first
     _principal_scans: PrincipalScans
     _receipts: Receipts | None  # set once the log contains the receipt key
@@ -141,10 +141,7 @@ class LedgerReader:
         for memtable in self._memtables():
             batch = memtable.batches.get(position)
             if batch is not None:
-                opened = self._last_opened
-                if opened is None or opened.batch is not batch:
-                    opened = self._last_opened = open_batch(batch)
-                return take(opened, offset)
+                return take(open_batch(batch), offset)
         return self._db.from_batch(position, lambda opened: take(opened, offset))
 
     def from_entry(self, position: int, take: Callable[[OpenBatch], T]) -> T:
@@ -237,32 +234,35 @@ class LedgerReader:
         return self.personal.document(stored) if stored is not None and kind in CONVERTERS else stored
 
     def stored_document(self, kind: str, key: str) -> Document | None:
-        versions = self._active.documents.get((kind, key))  # same order as `_memtables`, at a third of its cost
+        versions = self._active.documents.get(kind, _NO_VERSIONS).get(key)  # same order as `_memtables`, but cheaper
         if not versions and (flushing := self._flushing) is not None:
-            versions = flushing.documents.get((kind, key))
+            versions = flushing.documents.get(kind, _NO_VERSIONS).get(key)
         return versions[-1] if versions else self._db.document(kind, key)
 
     def document_version(self, kind: str, key: str) -> int:
         """Return a document's current version, or 0. This never reads the archive."""
-        versions = self._active.documents.get((kind, key))
+        versions = self._active.documents.get(kind, _NO_VERSIONS).get(key)
         if not versions and (flushing := self._flushing) is not None:
-            versions = flushing.documents.get((kind, key))
+            versions = flushing.documents.get(kind, _NO_VERSIONS).get(key)
         return versions[-1].version if versions else self._db.document_version(kind, key)
 
+    def _recent_documents(self, kind: str) -> list[Versions]:
+        """Return each memtable's documents of this kind, the older memtable's first."""
+        return [one.documents[kind] for one in reversed(self._memtables()) if kind in one.documents]
+
     def current_versions(self, kind: str, keys: list[str]) -> list[int]:
-        """Do `document_version` for many documents in one read transaction."""
-        recent = [memtable.documents for memtable in reversed(self._memtables())]
-        found = {key: versions[-1].version for one in recent for key in keys if (versions := one.get((kind, key)))}
-        found.update(self._db.current_versions(kind, [key for key in keys if key not in found]))
+        """Do `document_version` for many documents in at most one read transaction."""
+        found = {key: one[key][-1].version for one in self._recent_documents(kind) for key in keys if key in one}
+        if len(found) < len(keys):
+            found |= self._db.current_versions(kind, [key for key in keys if key not in found])
         return [found.get(key, 0) for key in keys]
 
     def document_bodies(self, kind: str, keys: Sequence[str]) -> list[bytes | None]:
         """Return the current body of each of these documents, or None."""
         if kind in CONVERTERS:
             return [None if (one := self.document(kind, key)) is None else one.body for key in keys]
-        recent = [memtable.documents for memtable in reversed(self._memtables())]
         found: dict[str, bytes | None]
-        found = {key: versions[-1].body for one in recent for key in keys if (versions := one.get((kind, key)))}
+        found = {key: one[key][-1].body for one in self._recent_documents(kind) for key in keys if key in one}
         if older := [key for key in keys if key not in found]:
             found.update(zip(older, self._db.document_bodies(kind, older), strict=True))
         return [found[key] for key in keys]
@@ -277,11 +277,11 @@ class LedgerReader:
         return [*map(self.personal.document, self.stored_documents(kind, after_key, limit, last_key))]
 
     def stored_documents(self, kind: str, after_key: str, limit: int, last_key: str = NO_LAST_KEY) -> list[Document]:
-        memtables = self._memtables()
+        recent = self._recent_documents(kind)
         found = {document.key: document for document in self._db.documents(kind, after_key, limit, last_key)}
-        for memtable in reversed(memtables):
-            for key in sorted(one for one in tuple(memtable.document_keys.get(kind, ())) if one > after_key)[:limit]:
-                found[key] = memtable.documents[kind, key][-1]
+        for of_kind in recent:
+            for key in sorted(one for one in of_kind.copy() if one > after_key)[:limit]:
+                found[key] = of_kind[key][-1]
         return [found[key] for key in sorted(found)[:limit] if key <= last_key]
 
     def document_versions(
@@ -291,7 +291,7 @@ class LedgerReader:
         memtables = self._memtables()
         found = {one.version: one for one in self._db.document_versions(kind, key, before_version, limit)}
         for memtable in memtables:
-            versions = memtable.documents.get((kind, key), [])
+            versions = memtable.documents.get(kind, _NO_VERSIONS).get(key, [])
             end = (
                 bisect_left(versions, before_version, key=lambda one: one.version) if before_version else len(versions)
             )
@@ -336,8 +336,11 @@ class LedgerReader:
 
     def rules_at(self, position: int) -> int:
         """Return the rules version that was in force before this position."""
+        rules = self._state.tiers.rules  # read first: it may come from the entry that is being applied
+        if position > self._applied_position + 1:  # Every transaction asks for this.
+            return rules
         if (newest := self.document(ruleset.KIND, ruleset.KEY)) is not None and newest.position < position:
-            return ruleset.parse_version(newest.body)  # Every transaction asks for this.
+            return ruleset.parse_version(newest.body)
         earlier = (one for one in self.document_versions(ruleset.KIND, ruleset.KEY) if one.position < position)
         return next((ruleset.parse_version(one.body) for one in earlier), ruleset.FIRST)
 

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Protocol
 
 import numpy as np
+from msgspec import Struct
 
 from kibubu_client.country_clock import COUNTRY_CLOCKS, home_clock
 from kibubu_client.currencies import BY_NUMBER, Currency, clock_of_ledger, currency_of_ledger
@@ -107,8 +108,7 @@ class LogEntryLike(Protocol):
     def data(self) -> bytes: ...
 
 
-@dataclass(frozen=True, slots=True)
-class EntryResult:
+class EntryResult(Struct, frozen=True):
     position: int
     timestamp_ns: int
     commands: list[CommandOutcome]

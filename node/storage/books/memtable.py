@@ -18,11 +18,11 @@ from json.encoder import encode_basestring_ascii as _quoted
 import msgspec
 import numpy as np
 
-from node.ledger.entry import decode_entry, payments_in
+from node.ledger.entry import payments_in
 from node.ledger.history import (
     AppliedBatch,
+    ByKey,
     CommandOutcome,
-    Document,
     Erasure,
     Int64s,
     Profile,
@@ -32,7 +32,8 @@ from node.ledger.history import (
 from node.ledger.records import PAYMENT, reference_of
 from node.ledger.statuses import CommandStatus
 from node.ledger.tables import IdTable
-from node.storage.books import documents
+from node.storage.batch_codec import open_batch
+from node.storage.books.documents import Versions, document_items
 
 COMMAND_BYTES = 1_500  # the memory that a new account's name, handles and request use
 DOCUMENT_BYTES = 350  # the same for a document without its body; one command can write many
@@ -40,7 +41,7 @@ _KEYED = np.dtype({"names": ["key"], "formats": ["V16"], "itemsize": PAYMENT.ite
 
 _REQUEST = struct.Struct("<16sHxxxxxxQQq")
 _NUMBER = struct.Struct(">Q")
-_RESERVATION = struct.Struct("<QQqq")  # the fields of history.Reservation
+_ENDED = struct.Struct("<BQQqq")  # the final state, and the fields of history.Reservation
 
 
 @dataclass(slots=True)
@@ -53,8 +54,7 @@ class Memtable:
     handles_dropped: int = 0
     profiles: dict[int, Profile] = field(default_factory=dict)
     requests: dict[bytes, StoredCommand] = field(default_factory=dict)
-    documents: dict[tuple[str, str], list[Document]] = field(default_factory=dict)  # versions, oldest first
-    document_keys: dict[str, list[str]] = field(default_factory=dict)  # by kind
+    documents: dict[str, Versions] = field(default_factory=dict)  # by kind
     # key ID -> wrapped customer key, or b"" once it is destroyed; see personal_data.py
     customer_keys: dict[bytes, bytes] = field(default_factory=dict)
     erasures: list[Erasure] = field(default_factory=list)
@@ -83,16 +83,17 @@ class Memtable:
         self.profiles[account_number] = profile
         self.profiles_set += 1
 
-    def set_document(self, document: Document) -> None:
-        name = kind, key = document.kind, document.key
-        if (versions := self.documents.get(name)) is None:
-            self.documents[name] = [document]
-            self.document_keys.setdefault(kind, []).append(key)
-        else:
-            versions.append(document)
+    def set_documents(self, kind: str, documents: ByKey) -> None:
+        of_kind, size = self.documents.setdefault(kind, {}), DOCUMENT_BYTES * len(documents)
+        for key, document in documents.items():
+            if key in of_kind:
+                of_kind[key].append(document)
+            else:  # Other threads must never see an empty list.
+                of_kind[key] = [document]
+            size += len(document.body)
         self.kinds_set.add(kind)
-        self.documents_set += 1
-        self.bytes_held += DOCUMENT_BYTES + len(document.body)
+        self.documents_set += len(documents)
+        self.bytes_held += size
 
     def destroy_key(self, erasure: Erasure) -> None:
         self.customer_keys[erasure.key_id] = b""
@@ -112,7 +113,7 @@ class Memtable:
         self.ended.update(batch.ended)
         self.released.update(batch.released)
         if batch.entry and payments_in(batch.entry):
-            keys = decode_entry(batch.entry).payments.view(_KEYED)["key"].tolist()
+            keys = open_batch(batch).entry.payments.view(_KEYED)["key"].tolist()
             references = count(reference_of(batch.position, 0))
             deque(map(self.payments.setdefault, keys, references, strict=False), 0)  # a loop that runs in C
 
@@ -145,8 +146,10 @@ def fact_items(memtable: Memtable) -> Iterator[tuple[str, list[tuple[bytes, byte
     yield "handles", sorted((handle_key(*handle), number_key(n)) for handle, n in memtable.handles.items() if n)
     yield "profiles", sorted((number_key(n), _profile_value(profile)) for n, profile in memtable.profiles.items())
     yield "requests", _request_items(memtable.requests)
-    yield "documents", documents.items(memtable.documents.values())
-    yield "ended", sorted((number_key(ref), _ended_value(memtable, ref)) for ref in memtable.ended)
+    for kind in sorted(memtable.documents):
+        yield "documents", document_items(kind, memtable.documents[kind])
+    ended, released = memtable.ended, memtable.released
+    yield "ended", [(_NUMBER.pack(ref), _ENDED.pack(ended[ref], *released[ref])) for ref in sorted(ended)]
 
 
 def remembered_in(value: bytes) -> StoredCommand:
@@ -156,7 +159,7 @@ def remembered_in(value: bytes) -> StoredCommand:
 
 def reservation_in(value: bytes) -> Reservation | None:
     """Return what an ended pending transfer had reserved, or None if an older format did not store that."""
-    return Reservation(*_RESERVATION.unpack(value[1:])) if len(value) > 1 else None
+    return Reservation(*_ENDED.unpack(value)[1:]) if len(value) > 1 else None
 
 
 def profile_in(value: bytes) -> Profile:
@@ -169,10 +172,6 @@ def _profile_value(profile: Profile) -> bytes:
     handles = ", ".join([f"[{_quoted(key)}, {_quoted(value)}]" for key, value in profile.handles])
     language = f", {_quoted(profile.language)}" if profile.language else ""
     return f"[{_quoted(profile.name)}, [{handles}]{language}]".encode()
-
-
-def _ended_value(memtable: Memtable, reference: int) -> bytes:
-    return bytes([memtable.ended[reference]]) + _RESERVATION.pack(*memtable.released[reference])
 
 
 def _request_items(requests: dict[bytes, StoredCommand]) -> list[tuple[bytes, bytes]]:

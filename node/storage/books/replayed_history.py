@@ -240,7 +240,7 @@ class ReplayedHistory:
         return [self.document_version(kind, key) for key in keys]
 
     def document_version(self, kind: str, key: str) -> int:
-        versions = self.memtable.documents.get((kind, key))
+        versions = self.memtable.documents.get(kind, {}).get(key)
         found = versions[-1] if versions else self._snapshot.document_before(kind, key, self._first_position)
         return 0 if found is None else found.version
 

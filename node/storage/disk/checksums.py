@@ -5,6 +5,7 @@ LMDB has no checksums. A flipped bit must be detected when the value is read, or
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from zlib_ng.zlib_ng import crc32
@@ -21,6 +22,11 @@ class DamagedDataError(BrokenHistoryError):
 
 def add_checksum(key: bytes, value: bytes) -> bytes:
     return value + crc32(value, crc32(key)).to_bytes(CHECKSUM_BYTES, "little")
+
+
+def with_checksums(items: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
+    """Do `add_checksum` for each key and value."""
+    return ((key, value + crc32(value, crc32(key)).to_bytes(CHECKSUM_BYTES, "little")) for key, value in items)
 
 
 def verified_value(db: str, key: Any, stored: Any) -> Any:

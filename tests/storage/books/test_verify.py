@@ -240,7 +240,7 @@ def test_what_is_remembered_does_not_grow_with_the_history(tmp_path: Path, monke
 
     def counted(history: ReplayedHistory) -> None:
         remembered.append(history.state.ids.count)
-        documents.append(sum(map(len, history.memtable.documents.values())))
+        documents.append(sum(len(own) for kind in history.memtable.documents.values() for own in kind.values()))
         settle(history)
 
     monkeypatch.setattr(ReplayedHistory, "settle", counted)
