@@ -42,7 +42,7 @@ BUDGETS = {
     "cash-in": (1, 0, 68, 30),
     "save": (1, 0, 52, 31),
     "overdraft": (1, 0, 62, 52),
-    "airtime": (4, 3, 138, 42),
+    "airtime": (4, 3, 106, 42),
     "request": (4, 9, 385, 50),
 }
 RECORDS_MAX = 165  # A command can write many records. Requests to pay write the most.

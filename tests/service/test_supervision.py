@@ -193,6 +193,7 @@ async def test_unreadable_partner_payment_delays_no_other(node, monkeypatch, clo
 
     exchange, unreadable = Exchange(node), {1}
     monkeypatch.setattr(outgoing, "standing_of", standing_of)
+    monkeypatch.setattr(outgoing, "new_standings", lambda store, batch: [standing_of(store, one) for one in batch])
     for number in (1, 2):
         await exchange.buy(number)
     assert await exchange.claim() == [(2, SEND)]

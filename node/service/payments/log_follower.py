@@ -52,7 +52,7 @@ class Reserved(Struct, frozen=True, gc=False):
 class LogFollower:
     def __init__(
         self, store: LedgerStore, codes: Sequence[int], wanted: Callable[[Records], Any], *, timed: bool | None = None,
-        on_commands: Callable[[bytes], None] = lambda commands: None,
+        on_commands: Callable[[bytes], None] | None = None,
     ) -> None:  # fmt: skip
         """`codes` and `timed` select first legs, as in `waiting_references`, and `wanted` masks payment records.
 
@@ -86,7 +86,7 @@ class LogFollower:
         while self._read_to < last:
             for opened in self._opened(self._read_to + 1, last):
                 found += self._reserved(opened)
-                if opened.entry.commands:
+                if self._on_commands is not None and opened.entry.commands_view:
                     self._on_commands(opened.entry.commands)
         return found
 

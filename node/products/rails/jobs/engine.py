@@ -54,8 +54,9 @@ _Steps = Sequence[tuple[Standing, Standing]]  # each payment's state before and 
 async def shielded[T](work: Awaitable[T]) -> T:
     """Finish the work even if the caller gives up. `asyncio.shield` would then log a lost leadership as an error."""
     task = asyncio.ensure_future(work)
-    task.add_done_callback(lambda done: done.cancelled() or done.exception())
-    await asyncio.wait([task])
+    if not task.done():
+        task.add_done_callback(lambda done: done.cancelled() or done.exception())
+        await asyncio.wait([task])
     return task.result()
 
 
@@ -97,7 +98,7 @@ class OutgoingEngine:
 
     async def catch_up(self) -> None:
         """Bring the schedule up to date with the applied log, even if the caller gives up."""
-        await shielded(self._follow())
+        await shielded(asyncio.Task(self._follow(), loop=asyncio.get_running_loop(), eager_start=True))  # rarely waits
 
     def forget(self) -> None:
         """Make the next `catch_up` build the schedule again."""
@@ -138,7 +139,7 @@ class OutgoingEngine:
 
     def _add(self, news: Sequence[_Pending]) -> None:
         view, store, now_ns = self._view, self._store, self._view.time_ns()
-        partner_of = cache(partial(outgoing.partner_name, store))
+        partner_of, found = cache(partial(outgoing.partner_name, store)), list[tuple[_Pending, Outgoing]]()
         for one in news:
             try:
                 if isinstance(one, int):
@@ -148,9 +149,18 @@ class OutgoingEngine:
                         store, one.packed_record, one.packed_legs, one.payment_reference, one.timestamp_ns, partner_of
                     )
                 if payment is not None:
-                    self.schedule.update(standing := outgoing.standing_of(store, payment), now_ns)
-                    if payment.payment_id in self._doubts:
-                        self.schedule.request_query(standing, now_ns, self._doubts.pop(payment.payment_id))
+                    found.append((one, payment))
+            except Exception as error:
+                self.set_aside(one, error)
+        try:
+            standings = outgoing.new_standings(store, [payment for _, payment in found])
+        except Exception:  # Reading them singly sets aside only the payment that is at fault.
+            standings = [None] * len(found)
+        for (one, payment), new in zip(found, standings, strict=True):
+            try:
+                self.schedule.update(standing := new or outgoing.standing_of(store, payment), now_ns)
+                if payment.payment_id in self._doubts:
+                    self.schedule.request_query(standing, now_ns, self._doubts.pop(payment.payment_id))
             except Exception as error:
                 self.set_aside(one, error)
 
@@ -205,6 +215,8 @@ class OutgoingEngine:
                     schedule.update(after if is_known else outgoing.standing_of(self._store, before.payment), now_ns)
             return is_accepted
 
+        if len(batches) == 1:  # `gather` would cost two more turns of the event loop.
+            return [await shielded(submit(transactions[0], batches[0]))]
         return await shielded(asyncio.gather(*map(submit, transactions, batches, strict=True)))
 
     def _transaction_of(self, steps: _Steps) -> Transaction:

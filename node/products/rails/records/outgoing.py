@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import hashlib
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
 from functools import lru_cache, partial
@@ -268,6 +268,20 @@ def standing_of(store: LedgerStore, payment: Outgoing, transaction: Transaction 
         needs_review=progress.state is _NEEDS_REVIEW or follow_up.is_open,
         needs_booking=is_final if is_reserved else is_automatic,
     )  # fmt: skip
+
+
+def new_standings(store: LedgerStore, payments: Sequence[Outgoing]) -> list[Standing | None]:
+    """Do `standing_of` with two look-ups for the payments that are only reserved and due. The others get None."""
+    versions = store.current_versions(PROGRESS.name, [one.key for one in payments])
+    ended, restore = store.ended_among([one.reference for one in payments]), store.generation.position
+    return [
+        None if version or one.wait_s or one.reference in ended or one.position < restore else Standing(
+            one, Progress(payment_id=f"{one.payment_id:032x}"), 0, _NO_FOLLOW_UP, is_reserved=True, may_have_left=False,
+            due_ns=one.create_time_ns, is_refund_automatic=False, may_be_sent=True, is_pending=True, needs_review=False,
+            needs_booking=False,
+        )
+        for one, version in zip(payments, versions, strict=True)
+    ]  # fmt: skip
 
 
 def advanced(before: Standing, progress: Progress) -> Standing:

@@ -14,6 +14,7 @@ from node.outputs.feed.events import FeedReader
 from node.outputs.feed.single_events import SingleEvents
 from node.products.rails import terms
 from node.products.rails.jobs.monitoring import RailsMetrics
+from node.products.rails.records import outgoing
 from node.service.payments import pipeline
 from node.service.payments.calls import unpacked
 from tests.service.leader import SENT, Check
@@ -119,3 +120,16 @@ async def test_new_leader_queries_an_accepted_payment_at_once_but_not_one_that_i
     await exchange.report(1, pb.OUTCOME_ACCEPTED)
     exchange.new_leader()
     assert await exchange.claim() == [(1, pb.ACTION_QUERY)]
+
+
+@pytest.mark.parametrize("is_on_disk", [False, True])
+async def test_states_read_together_are_those_read_singly_or_are_left_out(node, is_on_disk):
+    exchange = Exchange(node)
+    await buy_together(exchange, 1, [(ALPHA, 5_000)] * 2)
+    await exchange.claim()
+    await exchange.report(1, pb.OUTCOME_SETTLED)
+    await buy_together(exchange, 3, [(ALPHA, 5_000)])
+    if is_on_disk:
+        node.store.checkpoint(wait=True)
+    payments = [outgoing.find_outgoing(exchange.leader.view, one) for one in (1, 2, 3)]
+    assert outgoing.new_standings(node.store, payments) == [None, None, outgoing.standing_of(node.store, payments[2])]
