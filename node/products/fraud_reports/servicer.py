@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from kibubu_client.currencies import clock_of_ledger
 from kibubu_client.phones import normalised
 from node.ledger.columns import Column
+from node.ledger.features import HOUR_NS
 from node.ledger.records import TRANSFER
 from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import PaymentStatus
@@ -211,17 +212,17 @@ class ReportFiling:
                     return checked
             for handle, name in (holds.ACCOUNT, "Fraud holds"), (payouts.FUND, "Fraud reimbursements"):
                 await suspense_account(store, self._parts.admission, ledger, handle, name)
-            for attempt in range(ATTEMPTS_MAX):
+            for attempts_left in reversed(range(ATTEMPTS_MAX)):
                 transaction = Transaction(store, view.time_ns(), staff or "customer")
-                # Only the first attempt reads the wallet before its block.
-                seen_move = store.newest_move(account)[1] if draft.has_blocked and not attempt else None
+                draft = replace(draft, read_position=store.applied_position)
                 status, report = await asyncio.to_thread(
-                    self._prepare, transaction, request, settings, draft, may_hold=attempt < ATTEMPTS_MAX - 1
+                    self._prepare, transaction, request, settings, draft, may_hold=attempts_left > 0
                 )
                 is_duplicate = not status and not transaction.savepoint()
-                if is_duplicate or await self._commit(transaction, report, seen_move):
+                if is_duplicate or await self._commit(transaction, report):
+                    if report.has_blocked and not status:
+                        report = await self._with_late_payments(request, report)
                     return self._response(status, draft, report, is_duplicate=is_duplicate)
-                draft = replace(draft, payments=report.payments)  # A newer payee must not hide their payees.
         raise UnknownOutcomeError(
             "the ledger refused the report, but may have blocked the wallet; retry with the same ID"
         )
@@ -236,7 +237,7 @@ class ReportFiling:
         if (filed := _filed(draft, earlier)) is not None:
             return OK, filed
         since_ns = 0 if draft.is_by_analyst else now_ns - settings.report_within_days * DAY_NS
-        named = holds.disputed_in(view, draft.account, request, since_ns, now_ns, draft.payments)
+        named = holds.disputed_in(view, draft.account, request, since_ns, now_ns)
         if draft.is_by_analyst and not (request.payment_id and named and waits.ends_ns(self._store, named[0], now_ns)):
             raise InvalidRequestError("payment_id: an analyst can report only a payment whose money is waiting")
         # The victim of a scam must learn of a mistyped payee, even if the wallet is blocked now.
@@ -249,33 +250,42 @@ class ReportFiling:
         if draft.proof != _STAFF and len(_counted(view, draft, earlier)) >= settings.reports_max:
             return CustomerStatus.TOO_MANY_REPORTS, report
         allowed = _reach(view, settings, draft, earlier)
-        report = replace(report, is_limited=not allowed.steps)
-        return OK, cases.open_case(view, transaction, report, allowed.hold_ns if allowed.steps and may_hold else 0)
+        report = replace(report, is_limited=not allowed.steps, hold_period_ns=allowed.hold_ns if allowed.steps else 0)
+        return OK, cases.open_case(view, transaction, report, report.hold_period_ns if may_hold else 0)
 
-    async def _commit(self, transaction: Transaction, report: FraudReport, seen_move: int | None) -> bool:
-        """Log the block and the transaction in one entry, and return whether the transaction was applied.
-
-        The block applies even if the transaction does not. `seen_move` is the wallet's newest transfer before the
-        transaction was built. If another precedes the block, the transaction may lack a payment, and is left out.
-        """
-        admission, block = self._parts.admission, []
-        term = admission.ready_term  # In another term, the payments in flight would be unknown.
-        is_outdated = seen_move is not None and self._has_moved(report.account, seen_move)
-        writes, transfers = ([], b"") if is_outdated else (transaction.commands(), transaction.transfers)
+    async def _commit(self, transaction: Transaction, report: FraudReport) -> bool:
+        """Log the block and the transaction in one entry. The block applies even if the transaction is refused."""
+        block, writes, transfers = [], transaction.commands(), transaction.transfers
         number = derived_id(report.account, f"fraud report {report.request_ids[0]}").to_bytes(16)
         if report.has_blocked and self._store.remembered(number) is None:
             action = raft_pb2.BlockAccount(account_number=report.account)
             block = [raft_pb2.Command(request_id=number, block_account=action), block_mark(self._store, report.account)]
         if not block and not writes:
-            return not is_outdated
+            return True
         groups = [*[(1, 0)] * len(block), (len(writes), len(transfers) // TRANSFER.itemsize)]
-        applied = await admission.submit(commands=block + writes, transfers=transfers, groups=groups, term=term)
-        return not is_outdated and not any(one.status for one in applied.commands[len(block) :])
+        applied = await self._parts.admission.submit(commands=block + writes, transfers=transfers, groups=groups)
+        return not any(one.status for one in applied.commands[len(block) :])
 
-    def _has_moved(self, account: int, seen_move: int) -> bool:
-        """Return whether the account has a newer transfer or a debit in flight. A block revokes all later payments."""
-        in_flight = (legs["debit_account"] for legs, _ in self._parts.admission.unapplied_transfers())
-        return any(account in debited for debited in in_flight) or self._store.newest_move(account)[1] != seen_move
+    async def _with_late_payments(self, request: pb.ReportFraudRequest, report: FraudReport) -> FraudReport:
+        """Add the payments that were applied after the report had read the wallet, but before its block.
+
+        A retry does this too, because the first call may have been interrupted after the block. A report that has
+        been decided stays as it is.
+        """
+        view = self._view
+        bounds = report.time_ns - HOUR_NS, report.time_ns, cases.filed_position(self._store, report)
+        named = await asyncio.to_thread(holds.disputed_in, view, report.account, request, *bounds, report.payments)
+        unseen = [one for one in named if one.position > report.read_position]
+        for _ in range(ATTEMPTS_MAX if unseen else 0):
+            transaction = Transaction(self._store, view.time_ns(), "customer")
+            report = transaction.read_or_empty(REPORT, report.number)
+            late = cases.unreported(unseen, [report, *cases.made_by(self._store, report.account)])
+            if not late or report.state != pb.REPORT_STATE_OPEN:
+                break
+            extended = await asyncio.to_thread(cases.extend, view, transaction, report.number, late)
+            if await transaction.commit(self._parts.admission):
+                return extended
+        return report
 
     def _response(
         self, status: int, draft: FraudReport, report: FraudReport, *, is_duplicate: bool

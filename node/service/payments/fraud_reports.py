@@ -37,6 +37,7 @@ class FraudReport(JsonRecord, frozen=True, kw_only=True):
     request_ids: tuple[str, ...] = ()  # of the report, and then of its decisions
     account: int = 0  # the reporter's
     time_ns: int = 0
+    read_position: int = 0  # The report has seen the reporter's payments up to this log position.
     kind: int = 0  # FraudKind
     state: int = pb.REPORT_STATE_OPEN
     proof: str = ""
@@ -48,6 +49,7 @@ class FraudReport(JsonRecord, frozen=True, kw_only=True):
     disputed_minor: int = 0
     cancelled_minor: int = 0
     holds: tuple[ReportHold, ...] = ()
+    hold_period_ns: int = 0  # by the settings at the time of filing; 0 if the report is limited
     hold_end_ns: int = 0
     watched: tuple[int, ...] = ()  # the references of other reservations, whose end may free money to hold
     watch_end_ns: int = 0

@@ -71,15 +71,21 @@ def unreported(payments: Sequence[StoredPayment], earlier: Sequence[FraudReport]
     return sorted(largest, key=lambda one: (one.position, one.offset))
 
 
+def filed_position(store: LedgerStore, report: FraudReport) -> int:
+    return REPORT.at(store, report.number, 1).position
+
+
 def cancel_waiting(view: LedgerView, transaction: Transaction, report: FraudReport) -> FraudReport:
     """Cancel the disputed payments that still wait. A blocked wallet's other waiting outside payments end too."""
     waiting = waiting_payments(view, report.account) if report.has_blocked else ()
+    if report.number:  # It is already filed, and the owner may have paid again since.
+        waiting = [one for one in waiting if one.position <= filed_position(view.store, report)]
     keys = dict.fromkeys([*report.payments, *map(key_of, waiting)])
     payments = (payment_at(view.store, key) for key in keys)
     cancelled_minor = sum(amount_of(one) for one in payments if holds.cancel_payment(view, transaction, one))
     if cancelled_minor:  # Transfers need a write beside them.
         transaction.put(REPORTER, report.account, transaction.read_or_empty(REPORTER, report.account))
-    return replace(report, cancelled_minor=cancelled_minor)
+    return replace(report, cancelled_minor=report.cancelled_minor + cancelled_minor)
 
 
 def open_case(view: LedgerView, transaction: Transaction, report: FraudReport, hold_ns: int) -> FraudReport:
@@ -88,6 +94,17 @@ def open_case(view: LedgerView, transaction: Transaction, report: FraudReport, h
     earlier = transaction.read_or_empty(REPORTER, report.account)
     transaction.put(REPORTER, report.account, OwnReports((number, *earlier.numbers)))
     notify(transaction, report, report.account, pb.REPORT_OCCASION_REPORTED)
+    _write(view.store, transaction, report)
+    return report
+
+
+def extend(view: LedgerView, transaction: Transaction, number: int, late: Sequence[StoredPayment]) -> FraudReport:
+    """Add payments to an open report, and place its holds again for the rest of its hold period, if any is left."""
+    before = transaction.read_or_empty(REPORT, number)
+    keys, disputed_minor = (*before.payments, *map(key_of, late)), before.disputed_minor + sum(map(amount_of, late))
+    report = cancel_waiting(view, transaction, replace(before, payments=keys, disputed_minor=disputed_minor))
+    if (left_ns := report.time_ns + report.hold_period_ns - transaction.now_ns) >= NS:
+        report = holds.HoldPlan(view, transaction, report).place(left_ns)
     _write(view.store, transaction, report)
     return report
 

@@ -116,14 +116,15 @@ def payments_after(view: LedgerView, holder: int, received: StoredPayment) -> li
 
 def disputed_in(
     view: LedgerView, account: int, request: pb.ReportFraudRequest, since_ns: int, report_ns: int,
-    reported: Iterable[str] = (),
+    position_max: int | None = None, reported: Iterable[str] = (),
 ) -> list[StoredPayment]:  # fmt: skip
     """Return the account's payments from `since_ns` on that a request made at `report_ns` names, newest first.
 
-    A request that selects nothing names the last day's payments to the newest payee, and to the payees of the
-    `reported` payments.
+    Payments after the log position `position_max` are ignored. A request that selects nothing names the last day's
+    payments to the newest payee, and to the payees of the `reported` payments.
     """
-    found = [*takewhile(lambda one: one.timestamp_ns >= since_ns, _payments_of(view, account, REPORTER_WALK_MAX))]
+    recent = takewhile(lambda one: one.timestamp_ns >= since_ns, _payments_of(view, account, REPORTER_WALK_MAX))
+    found = [one for one in recent if position_max is None or one.position <= position_max]
     match request.WhichOneof("disputed"):
         case "since_s":
             return [one for one in found if one.timestamp_ns >= report_ns - request.since_s * NS]

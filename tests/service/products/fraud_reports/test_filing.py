@@ -14,9 +14,9 @@ from node.products.fraud_reports.rules import cases, holds
 from node.products.rails import terms
 from node.service.accounts.customer_records import CUSTOMER, Customer, Identity
 from node.service.accounts.status import is_blocked
-from node.service.accounts.suspense import suspense_account
 from node.service.payments import waits
 from node.service.payments.fraud_reports import REPORT
+from node.service.rpc.errors import UnknownOutcomeError
 from tests.service.leader import tariffs_with_stop
 from tests.service.one_node import PIN
 from tests.service.payments.test_waits import Down
@@ -171,18 +171,16 @@ async def test_a_case_opens_even_if_the_money_moves_meanwhile(bank, monkeypatch,
     assert bank.notices(bank.me) == [(pb.REPORT_OCCASION_REPORTED, 0)]
 
 
-@pytest.mark.parametrize("selection", [{"since_s": 600}, {}], ids=["period", "last payment"])
-async def test_a_payment_that_overtakes_the_block_joins_the_report(bank, monkeypatch, selection):
+async def test_a_payment_that_overtakes_the_block_joins_the_report(bank, monkeypatch):
     await bank.send(bank.me, bank.mule, 5_000)
     commit = servicer.ReportFiling._commit
 
     async def late(*arguments):
-        monkeypatch.undo()
         await bank.send(bank.me, bank.other, 3_000)
         return await commit(*arguments)
 
     monkeypatch.setattr(servicer.ReportFiling, "_commit", late)
-    answer = await bank.report(kind=TAKEOVER, **selection)
+    answer = await bank.report(kind=TAKEOVER, since_s=600)
     assert (answer.disputed_minor, answer.held_minor, bank.held(bank.mule, bank.other)) == (
         8_000,
         8_000,
@@ -190,43 +188,82 @@ async def test_a_payment_that_overtakes_the_block_joins_the_report(bank, monkeyp
     )
 
 
-@pytest.mark.parametrize("entries", [1, 2])
-async def test_a_leader_change_leaves_no_report_without_the_payment_that_was_in_flight(bank, entries):
-    node = bank.node
+async def interrupt_report(bank, monkeypatch, *late_payees, **fields):
+    """Dispute 5,000 while a payment to each late payee overtakes the block, and return the fields for a retry."""
     await bank.send(bank.me, bank.mule, 5_000)
-    await suspense_account(bank.store, bank.leader.admission, bank.me.ledger, holds.ACCOUNT, "Fraud holds")
-    fields = {"request_id": bank.new_id(), "kind": TAKEOVER, "account_number": bank.me.account, "since_s": 600}
-    node.immediate = False
-    paying = asyncio.create_task(bank.send(bank.me, bank.other, 3_000))
-    await node.until_waiting()
-    reporting = asyncio.create_task(bank.call("ReportFraud", CARE, **fields))
-    await node.until_waiting(2)
-    for _ in range(entries):  # The payment's entry comes first, and the leader fails after `entries` further ones.
-        node.apply_next()
-        await node.until_waiting()
-    node.lose_next(but_apply=True)
-    await paying
+    commit, fields = servicer.ReportFiling._commit, {"kind": TAKEOVER, "request_id": bank.new_id(), **fields}
+
+    async def interrupted(*arguments):
+        monkeypatch.undo()
+        for payee in late_payees:
+            await (bank.pay(**BANK) if payee is BANK else bank.send(bank.me, payee, 3_000))
+        await commit(*arguments)
+        raise UnknownOutcomeError("leadership was lost")
+
+    monkeypatch.setattr(servicer.ReportFiling, "_commit", interrupted)
     with pytest.raises(AbortedError, match="leadership was lost"):
-        await reporting
-    found = (REPORT.read_or_empty(bank.store, 1).disputed_minor, bank.held(bank.mule, bank.other))
-    assert is_blocked(bank.store, bank.me.account)
-    assert found in ((0, [0, 0]), (8_000, [5_000, 3_000]))
-
-    node.immediate = True
-    answer = await bank.call("ReportFraud", CARE, **fields)
-    assert (answer.number, answer.disputed_minor, answer.held_minor) == (1, 8_000, 8_000)
+        await bank.report(**fields)
+    return fields
 
 
-async def test_a_retry_touches_no_later_payment(bank):
-    await bank.send(bank.me, bank.mule, 5_000)
-    await bank.report(**(fields := {"kind": TAKEOVER, "request_id": bank.new_id(), "since_s": 600}))
+async def test_a_retry_adds_the_payment_that_overtook_the_block_and_touches_no_later_one(bank, monkeypatch):
+    fields = await interrupt_report(bank, monkeypatch, bank.other, since_s=600)
+    bank.wait(700)
     bank.node.set_pin(bank.me.account, PIN)
     offer_waiting_bank_transfers(bank)
     await bank.send(bank.me, bank.other, 1_000)
     assert (await bank.pay(**BANK)).wait_until_ns
+    for _ in range(2):
+        answer = await bank.report(**fields)
+        assert (answer.duplicate, answer.disputed_minor, answer.cancelled_minor) == (True, 8_000, 0)
+    assert (answer.held_minor, bank.held(bank.mule)) == (8_000, [5_000])
+
+
+async def test_a_later_payment_does_not_change_the_payee_of_a_retried_report(bank, monkeypatch):
+    fields = await interrupt_report(bank, monkeypatch, bank.mule)
+    bank.node.set_pin(bank.me.account, PIN)
+    await bank.send(bank.me, bank.other, 1_000)
+    assert ((await bank.report(**fields)).disputed_minor, bank.held(bank.mule, bank.other)) == (8_000, [8_000, 0])
+
+
+async def test_a_last_payment_to_somebody_else_does_not_hide_one_to_the_reported_payee(bank, monkeypatch):
+    fields = await interrupt_report(bank, monkeypatch, bank.mule, bank.other)
     answer = await bank.report(**fields)
-    assert (answer.duplicate, answer.disputed_minor, answer.cancelled_minor) == (True, 5_000, 0)
-    assert not is_blocked(bank.store, bank.me.account)
+    assert (answer.disputed_minor, bank.held(bank.mule, bank.other)) == (11_000, [8_000, 3_000])
+
+
+@pytest.mark.parametrize("later_hold_h", [1, 2, 9])
+@pytest.mark.parametrize(("retry_s", "held_minor"), [(5_400, [5_000, 3_000]), (7_300, [0, 0])])
+async def test_the_holds_of_a_retry_end_with_the_first_ones(bank, monkeypatch, later_hold_h, retry_s, held_minor):
+    take_reports(bank.town, "report_hold_h = 2")
+    fields = await interrupt_report(bank, monkeypatch, bank.other, since_s=600)
+    take_reports(bank.town, f"report_hold_h = {later_hold_h}")
+    bank.wait(retry_s)
+    answer = await bank.report(**fields)
+    assert (answer.duplicate, answer.disputed_minor, bank.held(bank.mule, bank.other)) == (True, 8_000, held_minor)
+    bank.wait(1_900)
+    assert bank.held(bank.mule, bank.other) == [0, 0]
+
+
+async def test_a_retry_keeps_the_hold_period_of_a_report_that_held_nothing(bank, monkeypatch):
+    take_reports(bank.town, "report_hold_h = 2")
+    monkeypatch.setattr(holds.HoldPlan, "_hold", lambda *_: 0)  # until the interruption
+    fields = await interrupt_report(bank, monkeypatch, bank.other, since_s=600)
+    assert bank.held(bank.mule) == [0]
+    take_reports(bank.town, "report_hold_h = 1")
+    bank.wait(5_400)
+    await bank.report(**fields)
+    assert bank.held(bank.other) == [3_000]
+
+
+async def test_a_retry_after_the_hold_period_cancels_a_waiting_payment_and_releases_no_hold(bank, monkeypatch):
+    offer_waiting_bank_transfers(bank)
+    take_reports(bank.town, "wait_from_minor = 1\nwait_h = 48\nreport_hold_h = 1\nwarns_of_scams = false")
+    fields = await interrupt_report(bank, monkeypatch, BANK, since_s=600)
+    bank.wait(3_700)
+    answer = await bank.report(**fields)
+    assert answer.cancelled_minor == answer.disputed_minor - 5_000 > 0
+    assert answer.held_minor == 5_000
 
 
 def offer_waiting_bank_transfers(bank):
