@@ -1,8 +1,8 @@
 """Receives the providers' callbacks. Anybody could forge a callback, so it only causes a status query.
 
 Most payments cause a callback, and aiohttp's request, routing and response cost more than the callback's own work.
-A fast path therefore answers an ordinary callback as it arrives, with the same bytes. It never refuses a request. At
-the first doubtful one, it leaves the connection to aiohttp for good.
+A fast path therefore answers an ordinary callback as it arrives, with the same bytes as aiohttp. It never refuses a
+request. At the first doubtful one, it leaves the connection to aiohttp for good.
 """
 
 from __future__ import annotations

@@ -173,7 +173,8 @@ class ConfigServicer(Servicer, config_pb2_grpc.ConfigServiceServicer):
     async def DecideProposal(self, request: pb.DecideProposalRequest, context: Any) -> pb.DecideProposalResponse:
         async with self._deciding:
             await self._barrier()
-            await self._admission.wait_for_commands(is_decision)  # Its caller may have given up, and freed the lock.
+            # An earlier approver may have given up, and freed the lock, while the decision was in flight.
+            await self._admission.wait_for_commands(is_decision)
             stored = self._proposals.find(request.proposal_id)
             if stored is None:
                 raise InvalidRequestError("proposal_id: there is no such proposal")

@@ -112,7 +112,7 @@ def _accounts_in(event: feed_pb2.Event) -> tuple[int, ...]:
 
 @cache
 def _account_fields(message: Descriptor) -> list[str]:
-    """Return those of the fields that a message type has, because asking for a missing field is slow."""
+    """Return the account fields that a message type has, because asking for a missing field is slow."""
     return [name for name in _ACCOUNT_FIELDS if name in message.fields_by_name]
 
 

@@ -176,7 +176,7 @@ def _repeated(checked: Any, access: _AccessCheck) -> Any:
     async def stream(_: Any, context: Any) -> None:
         await access.check(context)
         await context.send_initial_metadata(((ACCEPTED_KEY, "1"),))
-        shown = context.auth_context()  # A stream keeps its certificate, and gRPC copies it for each caller.
+        shown = context.auth_context()  # This copies the certificate, which cannot change during a stream.
         while (request := await context.read()) is not grpc.aio.EOF:
             await context.write(await checked.unary_unary(request, context, shown))
 

@@ -15,5 +15,6 @@ async def test_no_message_counts_as_sent_unless_the_one_sync_succeeds(tmp_path):
             sink.send_all(texts)
         for _ in range(2):
             sink.send_all(texts)
+    # The lines of the failed sync stay in the file, so each of the three messages is there twice.
     assert (sync.call_count, len(newest_for(tmp_path / "sms", "254712000001"))) == (2, 6)
     await sink.close()
