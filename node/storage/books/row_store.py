@@ -29,7 +29,6 @@ from node.storage.disk.files import write_durably
 REBUILD_MARK = "rebuild-rows"  # a marker file in the ledger's folder
 OWN_PAGES_FROM_BYTES = 32 << 10  # LMDB's largest page size
 SAMPLED_EVERY = 16  # after this many rows, sample only every so many: the check costs more than a row
-CLEAN_CHECKS_MIN, UNCHECKED_ROWS_MAX = 256, 1_024
 _PAGE_BYTES, _WILL_NEED = mmap.PAGESIZE, mmap.MADV_WILLNEED
 _mincore: Any = types.ExternalFunction("mincore", types.intc(types.intp, types.intp, types.intp))
 _madvise: Any = types.ExternalFunction("madvise", types.intc(types.intp, types.intp, types.intc))
@@ -72,20 +71,13 @@ class MappedRowStore:
 
     chunk_rows: int
     addresses: Int64s
-    _clean_checks = _unchecked_rows = 0  # Threads race for these, which only changes when a check is made.
 
     def ask_for(self, places: Int32s, numbers: Int64s) -> None:
         """Prefetch exactly the pages of these rows, all at once, if any seem to be missing from the page cache.
 
-        Otherwise each row would wait for its own disk read, and for the system's read-ahead around it. A check makes
-        system calls, so most are skipped once a long run of them has found every row in memory.
+        Otherwise each row would wait for its own disk read, and for the system's read-ahead around it.
         """
-        self._unchecked_rows += len(numbers)
-        if self._clean_checks >= CLEAN_CHECKS_MIN and self._unchecked_rows <= UNCHECKED_ROWS_MAX:
-            return
-        self._clean_checks, self._unchecked_rows = self._clean_checks + 1, 0
         if _some_are_on_disk(places, self.addresses, self.chunk_rows, numbers, np.zeros(1, np.uint8)):
-            self._clean_checks = 0
             _read_ahead(places, self.addresses, self.chunk_rows, numbers)
 
 

@@ -7,7 +7,6 @@ import os
 import threading
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -232,24 +231,6 @@ def test_the_disk_is_asked_only_where_a_sampled_page_is_not_in_memory(monkeypatc
         memory[touched * page] = 1
         mapped.ask_for(np.zeros(ASKED_FOR_FROM + 1, np.int32), numbers)
     assert asked == list(range(1, row_store.SAMPLED_EVERY + 1))  # the row behind these is the last that is sampled
-
-
-def test_checks_become_rare_until_one_finds_a_row_on_disk(monkeypatch: pytest.MonkeyPatch) -> None:
-    mapped, numbers = row_store.ChunkRowStore(lambda chunk: None), np.arange(row_store.UNCHECKED_ROWS_MAX)
-    monkeypatch.setattr(row_store, "_some_are_on_disk", check := Mock())
-    monkeypatch.setattr(row_store, "_read_ahead", Mock())
-
-    def checks_in(calls: int, *, is_on_disk: bool) -> int:
-        check.reset_mock()
-        check.return_value = is_on_disk
-        for _ in range(calls):
-            mapped.ask_for(np.zeros(1, np.int32), numbers)
-        return check.call_count
-
-    assert checks_in(row_store.CLEAN_CHECKS_MIN, is_on_disk=False) == row_store.CLEAN_CHECKS_MIN
-    assert checks_in(10, is_on_disk=False) == 5
-    assert checks_in(2, is_on_disk=True) == 1
-    assert checks_in(10, is_on_disk=False) == 10
 
 
 SPARE_BYTES = verify.SPARE_TIMES * ACCOUNTS * 384
