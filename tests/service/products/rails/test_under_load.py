@@ -15,6 +15,7 @@ from node.outputs.feed.single_events import SingleEvents
 from node.products.rails import terms
 from node.products.rails.jobs.monitoring import RailsMetrics
 from node.products.rails.records import outgoing
+from node.products.rails.rules import booking
 from node.service.payments import pipeline
 from node.service.payments.calls import unpacked
 from tests.service.leader import SENT, Check
@@ -128,8 +129,10 @@ async def test_states_read_together_are_those_read_singly_or_are_left_out(node, 
     await buy_together(exchange, 1, [(ALPHA, 5_000)] * 2)
     await exchange.claim()
     await exchange.report(1, pb.OUTCOME_SETTLED)
-    await buy_together(exchange, 3, [(ALPHA, 5_000)])
+    await buy_together(exchange, 3, [(ALPHA, 5_000)] * 2)
+    *others, new = [outgoing.find_outgoing(exchange.leader.view, one) for one in (1, 2, 3, 4)]
+    void = booking.pack_end(node.store, others[2], outgoing.Progress(state=outgoing.OutgoingState.FAILED))
+    await exchange.leader.admission.submit(transfers=void)  # It ends without a record.
     if is_on_disk:
         node.store.checkpoint(wait=True)
-    payments = [outgoing.find_outgoing(exchange.leader.view, one) for one in (1, 2, 3)]
-    assert outgoing.new_standings(node.store, payments) == [None, None, outgoing.standing_of(node.store, payments[2])]
+    assert outgoing.new_standings(node.store, [*others, new]) == [None] * 3 + [outgoing.standing_of(node.store, new)]

@@ -45,6 +45,7 @@ def backlog(hub):
 
 
 async def test_no_leader_sends_early_and_delays_count_from_the_end_of_the_wait(hub):
+    assert await hub.claim("hub") == []
     await hub.wait(WAIT_S - 3)
     for _ in range(2):
         assert (await hub.claim("hub"), await hub.in_review(), backlog(hub)) == ([], [], (0, 0))
