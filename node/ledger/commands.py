@@ -26,7 +26,8 @@ from node.ledger.tiers import Tiers
 from node.ledger.usage import BELOW_SIM, SIM_SHIFT, TIER_MASK
 
 HANDLES_MAX = 8  # the most handles that an account has at once
-_REQUEST_ID_HEAD, _ACTION_AT, _PUT_DOCUMENTS_TAG = b"\n\x10", 18, b"\x92\x02"  # in an encoded Command
+# An encoded Command begins with its request ID, which is field 1 with 16 bytes. The tag of its action follows.
+_REQUEST_ID_HEAD, _ACTION_AT, _PUT_DOCUMENTS_TAG = b"\n\x10", 18, b"\x92\x02"
 PHONE = "msisdn"
 OWNER = "owner"  # the key of a sub-account's only handle, which the ledger itself adds
 FORMER = "former-"  # prefixes a removed handle's key in the account's profile
@@ -69,7 +70,9 @@ def content_of(written: bytes) -> bytes:
     """Return the hash by which a retry is matched with the original command.
 
     It covers the command's bytes in the log, which are the same on all nodes. A re-encoding could differ between
-    protobuf versions. BLAKE2b is too slow for a write of many documents, but earlier releases stored it for the others.
+    protobuf versions.
+
+    `put_documents` uses BLAKE3, which is faster. Other commands keep BLAKE2b, because earlier releases stored that.
     """
     if written.startswith(_PUT_DOCUMENTS_TAG, _ACTION_AT) and written.startswith(_REQUEST_ID_HEAD):
         return blake3(written).digest(16)

@@ -107,7 +107,7 @@ def document_items(kind: str, of_kind: Versions) -> list[tuple[bytes, bytes]]:
     """Encode these versions as (key, value) pairs in key order."""
     items = []
     for key in sorted(of_kind):
-        prefix = f"{kind}\0{key}\0".encode()
+        prefix = _of_key(kind, key)
         for one in reversed(of_kind[key]):
             stored_key = prefix + (_VERSION_MAX - one.version).to_bytes(_VERSION_BYTES)
             items.append((stored_key, _head(one.position, one.timestamp_ns, one.author) + one.body))
@@ -141,7 +141,7 @@ def newest_versions(txn: Any, database: Any, kind: str, keys: Iterable[str]) -> 
     numbers, found = {}, b""
     with txn.cursor(database) as cursor:
         for key in sorted(keys):
-            if found < (prefix := f"{kind}\0{key}\0".encode()):
+            if found < (prefix := _of_key(kind, key)):
                 found = cursor.key() if cursor.set_range(prefix) else _BEHIND_ALL
             if found.startswith(prefix):
                 verified_value("documents", found, cursor.value())

@@ -401,6 +401,7 @@ class LedgerDb:
         )
 
     def has_request_between(self, first_id: bytes, last_id: bytes) -> bool:
+        # Its own family keeps the gap of the applying thread apart from that of the services.
         return self._gaps.first_with(self._db["requests"], "applying", first_id, last_id) is not None
 
     def document_version(self, kind: str, key: str) -> int:

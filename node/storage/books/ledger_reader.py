@@ -336,9 +336,6 @@ class LedgerReader:
 
     def rules_at(self, position: int) -> int:
         """Return the rules version that was in force before this position."""
-        rules = self._state.tiers.rules  # read first: it may come from the entry that is being applied
-        if position > self._applied_position + 1:  # Every transaction asks for this.
-            return rules
         if (newest := self.document(ruleset.KIND, ruleset.KEY)) is not None and newest.position < position:
             return ruleset.parse_version(newest.body)
         earlier = (one for one in self.document_versions(ruleset.KIND, ruleset.KEY) if one.position < position)
