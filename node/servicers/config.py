@@ -32,7 +32,7 @@ from node.service.accounts.freezes import check_legal_freezes, legal_refusals
 from node.service.approvals import staff_rules
 from node.service.approvals.maker_checker import Decision, Policy, counted_approvals, find_approval, pending_approvals
 from node.service.approvals.maker_checker_rules import MakerCheckerRules
-from node.service.approvals.proposals import BUILT_IN, Proposals, is_decision
+from node.service.approvals.proposals import BUILT_IN, Proposals
 from node.service.fraud import rules
 from node.service.limits import DOCUMENTS_PAGE_DEFAULT, DOCUMENTS_PAGE_MAX, QUOTED_AMOUNTS_MAX
 from node.service.payments.named_taxes import add_taxes
@@ -44,6 +44,7 @@ from node.service.rpc.errors import InvalidRequestError, NotAppliedError
 from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 from node.service.rpc.roles import STAFF
+from node.service.rpc.write_lock import WriteLock
 from node.service.settings.documents import KINDS, DocumentChanges
 from node.service.settings.tariffs import TariffsInForce
 from node.storage.books.ledger_store import LedgerStore
@@ -74,7 +75,8 @@ class ConfigServicer(Servicer, config_pb2_grpc.ConfigServiceServicer):
         self._guard = guard
         self._approval_rules = MakerCheckerRules(store)
         self._proposals = Proposals(store, admission, time_ns, policies)
-        self._deciding = asyncio.Lock()  # Two approvals in one entry share request IDs, so both groups would fail.
+        # Two approvals in one entry share request IDs, so both groups would fail.
+        self._deciding = WriteLock(admission)
         self._bank_references = BankReferences(store, admission, time_ns)
         self._policies = [*BUILT_IN, *policies]
         if len({one.name for one in self._policies}) < len(self._policies):
@@ -173,8 +175,6 @@ class ConfigServicer(Servicer, config_pb2_grpc.ConfigServiceServicer):
     async def DecideProposal(self, request: pb.DecideProposalRequest, context: Any) -> pb.DecideProposalResponse:
         async with self._deciding:
             await self._barrier()
-            # An earlier approver may have given up, and freed the lock, while the decision was in flight.
-            await self._admission.wait_for_commands(is_decision)
             stored = self._proposals.find(request.proposal_id)
             if stored is None:
                 raise InvalidRequestError("proposal_id: there is no such proposal")

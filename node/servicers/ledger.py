@@ -55,6 +55,7 @@ from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 from node.service.rpc.report_threads import IsOver, ReportThreads
 from node.service.rpc.roles import STAFF
+from node.service.rpc.write_lock import WriteLock
 from node.service.settings.key_ring import KeyRing, KeySource
 from node.service.statements.customer_statements import customer_page, style_in_force
 from node.service.statements.periods import balance_at, statement_page
@@ -89,7 +90,7 @@ class LedgerServicer(Servicer, ledger_pb2_grpc.LedgerServiceServicer):
         self._pipeline = pipeline
         self._approval_rules = MakerCheckerRules(store)
         self._proposals = Proposals(store, admission, time_ns)
-        self._freezing = asyncio.Lock()
+        self._freezing = WriteLock(admission)
         self._statement_style = style_in_force(store)
         self._reports = reports or ReportThreads(guard.queue_full)
 

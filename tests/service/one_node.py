@@ -67,6 +67,19 @@ class OneNode:
             while len(self.waiting) < entries:
                 await asyncio.sleep(0)
 
+    async def after_one_given_up(self, first, second):
+        """Cancel the first call while its entry is in flight, then make the second, and return its result."""
+        self.immediate = False
+        given_up = asyncio.create_task(first)
+        await self.until_waiting()
+        given_up.cancel()
+        following = asyncio.create_task(second)
+        await self.until_waiting(2)
+        self.immediate = True
+        while self.waiting:
+            self.apply_next()
+        return await following
+
     def apply_next(self) -> None:
         data, callback = self.waiting.pop(0)
         result = self.write(data)

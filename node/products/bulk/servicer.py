@@ -29,6 +29,7 @@ from node.service.rpc.codec import page_size
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.guard import leader_only
 from node.service.rpc.roles import APPROVERS
+from node.service.rpc.write_lock import WriteLock
 from node.storage.books.ledger_store import LedgerStore
 
 _TOKEN = re.compile(r"([0-9]{1,6})-([0-9]{1,6})", re.ASCII)  # the number of parts and rows in earlier pages
@@ -72,7 +73,8 @@ class BulkServicer(ProductServicer, bulk_pb2_grpc.BulkServiceServicer):
         self._turns = engine.turns
         self._rows = BatchRows(self._bulk, engine, parts.admission, self._view.time_ns)
         self._rules = MakerChecker(self._store, parts.admission, self._view.time_ns)
-        self._deciding = asyncio.Lock()  # if two identical batches are approved at once, the second must see the first
+        # If two identical batches are approved at once, the second must see the first.
+        self._deciding = WriteLock(parts.admission)
 
     @leader_only
     async def SubmitBatch(self, request: pb.SubmitBatchRequest, context: Any) -> pb.SubmitBatchResponse:

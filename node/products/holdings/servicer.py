@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterator
 from functools import partial
 from typing import Any
@@ -24,12 +23,13 @@ from node.service.rpc.auth import person_of
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError
 from node.service.rpc.guard import leader_only
+from node.service.rpc.write_lock import WriteLock
 
 
 class HoldingsServicer(ProductServicer, holdings_pb2_grpc.HoldingsServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
         super().__init__(parts)
-        self._placing = asyncio.Lock()
+        self._placing = WriteLock(parts.admission)
 
     async def ListHoldings(self, request: pb.ListHoldingsRequest, context: Any) -> pb.ListHoldingsResponse:
         view, holder = self._view, await self._holder(request.account_number)

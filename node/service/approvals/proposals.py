@@ -313,11 +313,6 @@ class Proposals:
         return next((one for one in names if one not in _WITHOUT_CAUSE), names[0] if names else "ok")
 
 
-def is_decision(command: raft_pb2.Command) -> bool:
-    put = command.put_document
-    return put.kind == PROPOSAL.name and put.key.endswith("/decision")
-
-
 def _check_role(policy: ProposalPolicy, stored: StoredProposal, decision: Decision) -> None:
     """Raise InvalidRequestError unless a console user has one of the policy's roles or is the proposal's maker."""
     if decision.role in STAFF - policy.roles and not is_same_person(decision.person, stored.header.author):

@@ -184,8 +184,12 @@ class Admission:
     async def wait_for_commands(self, matches: Callable[[raft_pb2.Command], bool]) -> None:
         """Return once no unapplied command matches. Raises a ServiceError."""
         while any(map(matches, self.unapplied_commands())):
-            # An empty submission is applied after them. In its own task, it gets no audit record.
-            await asyncio.create_task(self.submit())
+            await self.wait_for_earlier()
+
+    async def wait_for_earlier(self) -> None:
+        """Return once everything that was submitted so far is applied. Raises a ServiceError."""
+        # An empty submission is applied after the others. In its own task, it gets no audit record.
+        await asyncio.create_task(self.submit())
 
     async def submit(
         self,

@@ -94,3 +94,15 @@ async def test_a_repeat_is_found_across_the_two_front_ends(shop: Shop) -> None:
     refused = await decided_by_cli(shop, "june", "June")
     assert refused.status == bulk_pb2.BULK_STATUS_ROWS_REPEAT_ANOTHER_BATCH
     assert [(one.batch_id, one.its_row) for one in refused.repeats] == [(f"api:{june.batch.batch_id}", 1)]
+
+
+async def test_a_batch_repeats_an_identical_one_whose_approver_has_given_up(tmp_path: Path) -> None:
+    shop, approvals = Shop(tmp_path), []
+    rows = [{"row": 1, "payee": shop.customer.phone, "amount_minor": 1_000, "reference": "MAY"}]
+    for batch_id in "ab":
+        fields = {"batch_id": batch_id, "payer": f"till:{shop.till.number}", "currency": "KES", "rows": rows}
+        digest = (await bulk(shop, "SubmitBatch", "amina", **fields)).batch.digest
+        decision = {"batch_id": batch_id, "digest": digest, "approve": True, "refuse_repeats": True}
+        approvals.append(bulk(shop, "DecideBatch", "baraka", **decision))
+    second = await shop.town.node.after_one_given_up(*approvals)
+    assert second.status == bulk_pb2.BULK_STATUS_ROWS_REPEAT_ANOTHER_BATCH

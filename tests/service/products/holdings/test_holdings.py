@@ -363,18 +363,14 @@ async def test_loser_of_two_simultaneous_number_changes_keeps_the_old_number(sav
 
 async def test_number_change_waits_for_one_of_the_same_wallet_whose_approver_has_given_up(saver):
     bank, proposals = saver.bank, [await saver.propose_number(one) for one in ("0799000077", "0799000078")]
-    bank.node.immediate = False
-    first = asyncio.create_task(bank.second(proposals[0]))
-    await bank.node.until_waiting()
-    first.cancel()
-    second = asyncio.create_task(bank.second(proposals[1]))
-    await bank.node.until_waiting(2)
-    bank.node.immediate = True
-    while bank.node.waiting:
-        bank.node.apply_next()
-    await asyncio.wait([second])
+    with pytest.raises(AbortedError, match="does not match the proposal as it is now"):
+        await bank.node.after_one_given_up(*map(bank.second, proposals))
     assert not bank.store.account_by_handle(404, "msisdn", "254799000078")
-    assert "does not match the proposal as it is now" in str(second.exception())
+
+
+async def test_court_hold_counts_an_earlier_one_whose_caller_has_given_up(saver):
+    assert await saver.hold(100) == 100
+    assert await saver.bank.node.after_one_given_up(saver.hold(500), saver.hold(500)) == 500
 
 
 async def test_raw_reservation_can_be_voided_but_not_posted_during_a_legal_freeze(saver):
