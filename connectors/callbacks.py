@@ -111,7 +111,7 @@ def _query_in(body: bytes, partner: Partner) -> pb.QueryRequest | None:
 
 @lru_cache(maxsize=256)  # The heads of a provider's callbacks usually differ only in their Content-Length.
 def _partner_and_length(head: bytes) -> tuple[str, bytes | None]:
-    """Return the partner and the Content-Length of an ordinary request. The length is None for any other request."""
+    """Return the partner and the Content-Length of an ordinary request. Any other request gets no length."""
     if (found := _ORDINARY_HEAD.fullmatch(head)) is None:
         return "", None
     lines = found[2].lower().split(b"\r\n")[1:]
