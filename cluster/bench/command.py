@@ -24,6 +24,7 @@ STORED_MAX = 1_000_000_000
 _WIDTH = 240
 _MODES = ("compare", "peer", "restart", "overload", "fraud_cost", "growth", "outgoing", "sanctions", "mix")
 MIX_S, MIX_CUSTOMERS = 60, range(1_000, 500_001)
+MIX_LATE_S_MAX = 3.0  # allows for the answers and callbacks of the last payments
 GROWTH_ACCOUNTS = 100_000
 
 
@@ -78,7 +79,10 @@ class _Peer(click.ParamType[tuple[str, Path | None]]):
     "--mix", is_flag=True,
     help=f"Run an operator's mix of payments with every process, once, for {MIX_S} seconds (or --seconds).",
 )  # fmt: skip
-@click.option("--rate", type=click.IntRange(1, 100_000), help="With --mix: make this many payments a second.")
+@click.option(
+    "--rate", type=click.IntRange(1, 100_000),
+    help="With --mix: make this many payments a second, and fail if the cluster falls behind.",
+)  # fmt: skip
 @click.option("--kills", type=click.IntRange(1, 10), help="With --mix: kill the leader this many times.")
 @click.option("--outgoing", is_flag=True, help="Measure outgoing payments through one connector process.")
 @click.option(
@@ -202,6 +206,11 @@ def _mix(options: dict[str, Any]) -> None:
         result = measure_mix(layout, plan, click.echo)
     click.echo("\n".join(result.lines()))
     _write(options, mix=result)
+    if result.late_s > MIX_LATE_S_MAX:
+        raise click.ClickException(
+            f"--rate: the cluster did not sustain {options['rate']:,} payments a second; "
+            f"the last payment was {result.late_s:.0f} s late"
+        )
 
 
 def _sanctions(options: dict[str, Any]) -> None:

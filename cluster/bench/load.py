@@ -67,6 +67,11 @@ class ArrivalSchedule:
         await asyncio.sleep(early_s)
         return min(due_s, time.perf_counter())  # Timers have millisecond resolution and may fire early.
 
+    @property
+    def behind_s(self) -> float:
+        """How long the next call has waited for a free caller. It stays near 0 while the load keeps its rate."""
+        return max(time.perf_counter() - self._due_s, 0.0) if self._per_second else 0.0
+
     def counts(self, answered_s: float) -> bool:
         """Return whether an answer at this time counts for this run. In an open-loop run, every answer counts."""
         return bool(self._per_second) or answered_s <= self.end_s

@@ -24,7 +24,7 @@ from kibubu.savings.v1 import savings_pb2
 from cluster.bench.accounts import run_with_client
 from cluster.bench.api.businesses import open_shops
 from cluster.bench.api.journeys import Journeys, checked_journeys
-from cluster.bench.load import Call, CallLoad, Payers
+from cluster.bench.load import ArrivalSchedule, Call, CallLoad, Payers
 from cluster.bench.measurement import CLIENT_DEADLINE_S, warm_up
 from cluster.bench.meters import FOLLOWERS, LEADER, Meter, cost, largest_memory, node_memory
 from cluster.bench.run import WrongBooksError, check_books
@@ -239,6 +239,7 @@ class MixResult:
     cpu_us_by_role: dict[str, float]  # for each payment; empty if the leader was killed
     in_review: int
     others: dict[str, int]
+    late_s: float  # how long after its planned end a run at a given rate made its last payment
 
     def lines(self) -> list[str]:
         cpu = ", ".join(f"{role} {us:.0f}" for role, us in self.cpu_us_by_role.items())
@@ -291,11 +292,12 @@ async def _measure(layout: Layout, caller: Caller, plan: MixPlan, pay: Call, say
     load, term, meter = CallLoad(pay, CALLERS, plan.per_second), _term(layout, caller), _meter(layout, caller)
     await warm_up(load, WARM_UP_S)
     await drain(layout)
-    before = meter.read()
+    before, schedule = meter.read(), ArrivalSchedule(plan.seconds, plan.per_second)
     async with asyncio.timeout(2 * plan.seconds + 60):
         tally, *_ = await asyncio.gather(
-            load.run(plan.seconds), _kill_leaders(layout, caller, plan, say), _report(layout, plan.seconds, say)
+            load.follow(schedule), _kill_leaders(layout, caller, plan, say), _report(layout, plan, schedule, say)
         )
+    late_s = schedule.behind_s
     ended_s, left = time.monotonic(), await drain(layout)
     paid, drained_s = tally.latencies.total - tally.others.total() - left.in_review, time.monotonic()
     cpu_s = {} if plan.kills or not paid else cost(before, meter.read()).cpu_s
@@ -304,7 +306,7 @@ async def _measure(layout: Layout, caller: Caller, plan: MixPlan, pay: Call, say
         cpu_s["nodes"] = cpu_s.pop(LEADER) + cpu_s.pop(FOLLOWERS)
     return MixResult(
         paid, paid / (drained_s - before.at_s), drained_s - ended_s,
-        {role: spent_s * 1e6 / paid for role, spent_s in cpu_s.items()}, left.in_review, dict(tally.others),
+        {role: spent_s * 1e6 / paid for role, spent_s in cpu_s.items()}, left.in_review, dict(tally.others), late_s,
     )  # fmt: skip
 
 
@@ -330,9 +332,10 @@ async def _kill_leaders(layout: Layout, caller: Caller, plan: MixPlan, say: Say)
         await asyncio.to_thread(start_service, layout, leader)
 
 
-async def _report(layout: Layout, seconds: float, say: Say) -> None:
+async def _report(layout: Layout, plan: MixPlan, schedule: ArrivalSchedule, say: Say) -> None:
     began_s = time.monotonic()
-    while time.monotonic() + REPORT_EVERY_S < began_s + seconds:
+    while time.monotonic() + REPORT_EVERY_S < began_s + plan.seconds:
         await asyncio.sleep(REPORT_EVERY_S)
         left = await asyncio.to_thread(read_backlogs, layout)
-        say(f"backlogs after {time.monotonic() - began_s:.0f} s: {left.line()}")
+        callers = f"the callers {schedule.behind_s:.0f} s behind, " if plan.per_second else ""
+        say(f"backlogs after {time.monotonic() - began_s:.0f} s: {callers}{left.line()}")

@@ -1,14 +1,16 @@
 """`kibubu bench --mix` on real processes."""
 
+from contextlib import nullcontext
 from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner
 from kibubu.payments.v1.payments_pb2 import PAYMENT_KIND_BUY_AIRTIME
 
-from cluster.bench import mix
+from cluster.bench import command, load, mix
 from cluster.bench.command import bench
-from cluster.bench.mix import MixPlan, measure_mix
+from cluster.bench.load import ArrivalSchedule
+from cluster.bench.mix import MixPlan, MixResult, measure_mix
 from cluster.bench.run import WrongBooksError
 from cluster.harness.temporary_cluster import temporary_cluster
 from kibubu_shared.admin.layout import Layout
@@ -51,6 +53,25 @@ def test_a_doubled_payment_fails_the_run(tmp_path, monkeypatch, is_counted, mess
         pytest.raises(WrongBooksError, match=message),
     ):
         measure_mix(layout, MixPlan(seconds=1, customers=1_000, per_second=20), print)
+
+
+def test_a_schedule_reports_how_far_its_callers_are_behind(monkeypatch):
+    clock = Mock(return_value=100.0)
+    monkeypatch.setattr(load, "time", Mock(perf_counter=clock))
+    monkeypatch.setattr(load, "random", Mock(expovariate=lambda per_second: 1 / per_second))
+    paced, back_to_back = ArrivalSchedule(10, per_second=2), ArrivalSchedule(10)
+    assert (paced.next_due_s(), paced.behind_s) == (100.5, 0)
+    clock.return_value = 130.0
+    assert (len([*iter(paced.next_due_s, None)]), paced.behind_s, back_to_back.behind_s) == (18, 20, 0)
+
+
+@pytest.mark.parametrize(("late_s", "exit_code"), [(0.5, 0), (291.0, 1)])
+def test_a_run_that_misses_its_rate_fails_after_writing_its_result(tmp_path, monkeypatch, late_s, exit_code):
+    monkeypatch.setattr(command, "_cluster", lambda **_: nullcontext())
+    monkeypatch.setattr(mix, "measure_mix", Mock(return_value=MixResult(1_000, 1_401, 4, {}, 0, {}, late_s)))
+    result = CliRunner().invoke(bench, ["--mix", "--rate", "2080", "--output", str(tmp_path)])
+    assert (result.exit_code, "did not sustain 2,080" in result.output) == (exit_code, bool(exit_code))
+    assert [*tmp_path.glob("*.json")]
 
 
 @pytest.mark.parametrize("words", ["--kills 1", "--rate 100", "--mix --accounts 999", "--mix --accounts 500001"])
