@@ -44,7 +44,7 @@ ANSWER_MS_LEAST, ANSWER_MS_MOST = 1_000, 60_000
 STORING_S_MAX = 0.5  # the part of that time that is reserved for storing the session
 LEDGER_DEADLINE_S = 4.0
 # An edge sends its payments together this often, so that they share consensus rounds. Slow responses lengthen the wait.
-PAYMENT_INTERVAL_S, PAYMENT_INTERVAL_S_MAX = 0.05, 0.1
+PAYMENT_INTERVAL_S, PAYMENT_INTERVAL_S_MAX = 0.05, 0.2
 LANGUAGE_DEADLINE_S = STORE_LOSS_DEADLINE_S = 1.0
 HINT_DEADLINE_S = 1.0  # for a profile or the last payees; after it the plain screen is shown
 INSTITUTIONS_REFRESH_S, INSTITUTIONS_RETRY_S = 10.0, 1.0  # how often the list of billers, banks and providers is read
