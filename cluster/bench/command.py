@@ -24,7 +24,6 @@ STORED_MAX = 1_000_000_000
 _WIDTH = 240
 _MODES = ("compare", "peer", "restart", "overload", "fraud_cost", "growth", "outgoing", "sanctions", "mix")
 MIX_S, MIX_CUSTOMERS = 60, range(1_000, 500_001)
-MIX_LATE_S_MAX = 3.0  # allows for the answers and callbacks of the last payments
 GROWTH_ACCOUNTS = 100_000
 
 
@@ -206,11 +205,8 @@ def _mix(options: dict[str, Any]) -> None:
         result = measure_mix(layout, plan, click.echo)
     click.echo("\n".join(result.lines()))
     _write(options, mix=result)
-    if result.late_s > MIX_LATE_S_MAX:
-        raise click.ClickException(
-            f"--rate: the cluster did not sustain {options['rate']:,} payments a second; "
-            f"the last payment was {result.late_s:.0f} s late"
-        )
+    if (rate := options["rate"]) and (reason := result.shortfall()):
+        raise click.ClickException(f"--rate: the cluster did not sustain {rate:,} payments a second; {reason}")
 
 
 def _sanctions(options: dict[str, Any]) -> None:

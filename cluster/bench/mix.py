@@ -54,6 +54,8 @@ _LIMIT_MINOR = 7_000_000  # the most that the sample terms allow, because no bor
 _PAID = frozenset({"ok", "provider_has_not_answered"})
 
 DRAIN_S_MAX, _POLL_S, _TIMEOUT_S = 300.0, 0.5, 10.0
+# A run that keeps up still needs a moment for its last callbacks, and about five seconds to empty its backlogs.
+_LATE_S_MAX, _SUSTAINED_DRAIN_S_MAX, _UNPAID_SHARE_MAX = 3.0, 30.0, 0.01
 
 CALLERS, SHOPS, REPORT_EVERY_S = 256, 8, 30.0
 _ROLES = {SMS: "sms", REVIEW: "console", API: "api", CONNECTORS: "connector", SIMULATOR: "provider"}
@@ -241,6 +243,14 @@ class MixResult:
     others: dict[str, int]
     late_s: float  # how long after its planned end a run at a given rate made its last payment
 
+    def shortfall(self) -> str:
+        """Return why a run at a given rate did not sustain it, or "" if it did."""
+        if self.late_s > _LATE_S_MAX:
+            return f"the last payment was {self.late_s:.0f} s late"
+        if (unpaid := sum(self.others.values())) > self.paid * _UNPAID_SHARE_MAX:
+            return f"{unpaid:,} payments were not made"
+        return f"the backlogs took {self.drain_s:.0f} s to empty" if self.drain_s > _SUSTAINED_DRAIN_S_MAX else ""
+
     def lines(self) -> list[str]:
         cpu = ", ".join(f"{role} {us:.0f}" for role, us in self.cpu_us_by_role.items())
         return [
@@ -297,7 +307,7 @@ async def _measure(layout: Layout, caller: Caller, plan: MixPlan, pay: Call, say
         tally, *_ = await asyncio.gather(
             load.follow(schedule), _kill_leaders(layout, caller, plan, say), _report(layout, plan, schedule, say)
         )
-    late_s = schedule.behind_s
+    late_s = max(tally.answered_s - schedule.end_s, 0.0) if plan.per_second else 0.0
     ended_s, left = time.monotonic(), await drain(layout)
     paid, drained_s = tally.latencies.total - tally.others.total() - left.in_review, time.monotonic()
     cpu_s = {} if plan.kills or not paid else cost(before, meter.read()).cpu_s

@@ -1,6 +1,7 @@
 """`kibubu bench --mix` on real processes."""
 
 from contextlib import nullcontext
+from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
@@ -65,12 +66,22 @@ def test_a_schedule_reports_how_far_its_callers_are_behind(monkeypatch):
     assert (len([*iter(paced.next_due_s, None)]), paced.behind_s, back_to_back.behind_s) == (18, 20, 0)
 
 
-@pytest.mark.parametrize(("late_s", "exit_code"), [(0.5, 0), (291.0, 1)])
-def test_a_run_that_misses_its_rate_fails_after_writing_its_result(tmp_path, monkeypatch, late_s, exit_code):
+@pytest.mark.parametrize(
+    ("changes", "reason"),
+    [
+        ({}, ""),
+        ({"late_s": 291.0}, "the last payment was 291 s late"),
+        ({"others": {"airtime: route_is_busy": 11}}, "11 payments were not made"),
+        ({"drain_s": 120.0}, "the backlogs took 120 s to empty"),
+    ],
+)
+def test_a_run_that_misses_its_rate_fails_after_writing_its_result(tmp_path, monkeypatch, changes, reason):
+    sustained = MixResult(1_000, 2_070, 5, {}, 0, {"send: held_for_review": 10}, 0.5)
     monkeypatch.setattr(command, "_cluster", lambda **_: nullcontext())
-    monkeypatch.setattr(mix, "measure_mix", Mock(return_value=MixResult(1_000, 1_401, 4, {}, 0, {}, late_s)))
+    monkeypatch.setattr(mix, "measure_mix", Mock(return_value=replace(sustained, **changes)))
     result = CliRunner().invoke(bench, ["--mix", "--rate", "2080", "--output", str(tmp_path)])
-    assert (result.exit_code, "did not sustain 2,080" in result.output) == (exit_code, bool(exit_code))
+    error = result.output.partition("did not sustain 2,080 payments a second; ")[2].strip()
+    assert (result.exit_code, error) == (int(bool(reason)), reason)
     assert [*tmp_path.glob("*.json")]
 
 
