@@ -142,14 +142,15 @@ class BulkServicer(ProductServicer, bulk_pb2_grpc.BulkServiceServicer):
                 return pb.BULK_STATUS_BATCH_ID_USED_FOR_ANOTHER_BATCH
         return _OK
 
-    async def _put(self, command: raft_pb2.Command) -> bool:
-        (outcome,) = (await self._admission.submit(commands=[command])).commands
+    async def _put(self, command: raft_pb2.Command, term: int | None = None) -> bool:
+        (outcome,) = (await self._admission.submit(commands=[command], term=term)).commands
         return outcome.status in _APPLIED
 
     @leader_only
     async def DecideBatch(self, request: pb.DecideBatchRequest, context: Any) -> pb.DecideBatchResponse:
         decision = Decision.of(context.auth_context(), approve=request.approve, digest=request.digest)
         async with self._deciding:
+            term = self._admission.ready_term  # Another leader may approve a repeat while this one looks for repeats.
             await self._barrier()
             stored = self._bulk.find(request.batch_id)  # The lock's previous holder may have decided the batch.
             if stored is None:
@@ -170,7 +171,7 @@ class BulkServicer(ProductServicer, bulk_pb2_grpc.BulkServiceServicer):
             command = records.decision_command(
                 request.batch_id, request.digest, decision.person, approve=request.approve
             )
-            status = _OK if await self._put(command) else pb.BULK_STATUS_BATCH_WAS_DECIDED
+            status = _OK if await self._put(command, term) else pb.BULK_STATUS_BATCH_WAS_DECIDED
         stored = self._bulk.find(request.batch_id)
         return pb.DecideBatchResponse(status=status, batch=stored.batch if stored is not None else None)
 

@@ -30,6 +30,7 @@ from node.service.payments.screening import BLOCK, Block, named_payments, outsid
 from node.service.product import NodeParts
 from node.service.rpc.codec import check_count, id_from_bytes, page_size
 from node.service.rpc.errors import InvalidRequestError
+from node.service.rpc.write_lock import WriteLock
 
 _OWNER_COLUMNS = [int(one) for one in (Column.LEDGER, Column.KIND, Column.TIER, Column.CREATED_NS)]
 _HOLDERS = frozenset(map(int, HOLDERS))
@@ -61,7 +62,7 @@ class ComplianceServicer(compliance_pb2_grpc.ComplianceServiceServicer):
     def __init__(self, parts: NodeParts) -> None:
         self._store, self._states = parts.view.store, CustomerStates(parts.view)
         self._guard, self._barrier, self._admission = parts.guard, parts.barrier, parts.admission
-        self._freezing = asyncio.Lock()
+        self._freezing = WriteLock(parts.admission)
 
     async def ListAccountHolders(
         self, request: pb.ListAccountHoldersRequest, context: Any

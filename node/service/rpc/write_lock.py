@@ -10,7 +10,7 @@ from node.service.rpc.errors import UnknownOutcomeError
 
 
 class WriteLock:
-    """A lock whose holder sees the changes of all earlier holders.
+    """A lock whose holder sees the changes of all earlier holders on this node.
 
     A holder that is cancelled or times out releases the lock while its change may still be in flight. The next holder
     then waits for that change first, which can raise a ServiceError.

@@ -53,6 +53,11 @@ async def test_a_change_is_signed_once_whatever_ids_were_used_before(desk: Desk)
     assert signed(desk) == ["amina: block", "amina: reset_pin", f"chege: change_flags +{FROZEN:d} -0"]
 
 
+async def test_care_cannot_lift_a_freeze_alone_just_after_its_analyst_has_given_up(desk: Desk) -> None:
+    lifted = await desk.town.node.after_one_given_up(update(desk, ANALYST, FREEZE), update(desk, CARE, THAW))
+    assert (lifted.status_name, desk.store.columns[desk.me.account, Column.FLAGS] & FROZEN) == (WAITS, FROZEN)
+
+
 async def test_each_role_has_its_changes_and_one_wrong_refuses_the_call(desk: Desk) -> None:
     of_nobody = [
         {"set_flags": 0}, {"set_overdraft_limit_minor": 1}, {"set_pin": "7391"}, {"set_name": "X"},

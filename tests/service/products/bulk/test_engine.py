@@ -10,10 +10,10 @@ from kibubu.bulk.v1 import bulk_pb2, bulk_pb2_grpc
 from kibubu.business.v1.operations_pb2 import Operation
 
 from node.ledger.columns import AccountFlag, AccountKind
-from node.products.bulk import api
+from node.products.bulk import api, rules
 from node.products.bulk.jobs import Engine
 from tests.service.operations.instruments import DAY_S, batch, read, row
-from tests.service.operations.shop import Context, Shop
+from tests.service.operations.shop import AbortedError, Context, Shop
 from tests.service.products.bulk.test_api_orders import decide
 
 pytestmark = pytest.mark.timeout(300)  # the first payment on a machine waits for the compiler
@@ -106,3 +106,16 @@ async def test_a_batch_repeats_an_identical_one_whose_approver_has_given_up(tmp_
         approvals.append(bulk(shop, "DecideBatch", "baraka", **decision))
     second = await shop.town.node.after_one_given_up(*approvals)
     assert second.status == bulk_pb2.BULK_STATUS_ROWS_REPEAT_ANOTHER_BATCH
+
+
+async def test_a_batch_is_not_approved_if_the_leader_changed_during_the_search_for_repeats(tmp_path, monkeypatch):
+    shop = Shop(tmp_path)
+
+    def repeats_of(*_):
+        shop.town.node.term += 2
+        return []
+
+    monkeypatch.setattr(rules, "repeats_of", repeats_of)
+    with pytest.raises(AbortedError, match="nothing was applied"):
+        await decided_by_cli(shop, "may", "May")
+    assert (await bulk(shop, "GetBatch", "amina", batch_id="may")).batch.state == bulk_pb2.BATCH_STATE_SUBMITTED

@@ -35,6 +35,13 @@ async def block(parts, marks=(), block_id="1") -> None:
     await ComplianceServicer(parts).SetPartyBlock(request, Context("operator/amina"))
 
 
+async def test_a_block_is_lifted_even_if_the_caller_who_set_it_has_given_up(hub: Hub) -> None:
+    servicer, caller = ComplianceServicer(hub.parts), Context("operator/amina")
+    requests = [compliance_pb2.SetPartyBlockRequest(block_id="1", marks=one) for one in (number_marks("14579"), ())]
+    await hub.node.after_one_given_up(*(servicer.SetPartyBlock(one, caller) for one in requests))
+    assert (await hub.leader.pay(1, **BANK)).status_name == RESERVED
+
+
 async def assert_refunded_unsent(hub: Hub) -> None:
     await hub.wait(1)
     shown = await hub.shown(1)
