@@ -29,6 +29,7 @@ from kibubu_shared.process.tasks import cancel_all
 NAMED_MAX = 10_000
 POLL_S = 0.1
 BATCH_WAIT_S = 0.2  # for more work after less than a batch, because each call costs the cluster a round of Raft
+BUSY_CLAIMS, BUSY_WAIT_S = 20, 0.5  # after a call with this many claims, the longer wait gathers fuller batches
 OWN_QUERY_WAIT_S = 5.0  # If a query without a claim has not started by then, the leader gets its callback.
 IDLE_CLAIMS = 6  # what a partner may get in one call if it had no work in the last one
 PAUSE_S = 1.0  # after the leader could not be reached
@@ -53,6 +54,7 @@ class Connector:
         self._with_lookups = [partner.name for partner in partners if partner.adapter.deliveries != {"airtime"}]
         self._busy = set(self.partners)
         self._backlogs: dict[str, int] = {}  # by partner, the action for which the leader may have more
+        self._claim_wait_s = BATCH_WAIT_S  # the longest wait before the next claim
         self._has_room = asyncio.Event()  # set when all running calls for a backlog have finished
         self._answers = Batcher(self._send_answers)
 
@@ -80,7 +82,7 @@ class Connector:
             if all(self.partners[name].in_flight[action] for name, action in self._backlogs.items()):
                 self._has_room.clear()  # Waiting for the new calls too joins two small batches into one.
             with suppress(TimeoutError):  # One slow send must not leave a partner's capacity unused for long.
-                async with asyncio.timeout(POLL_S if self._backlogs else BATCH_WAIT_S):
+                async with asyncio.timeout(self._claim_wait_s):
                     await self._has_room.wait()
         return True
 
@@ -138,6 +140,7 @@ class Connector:
         full = [key for key, count_max in _limits(capacities).items() if counts[key] == count_max]
         # If a partner has both backlogs, its sends set the pace, and its queries share their calls.
         self._backlogs = dict(key for key in reversed(full) if counts[key] or key in running)
+        self._claim_wait_s = POLL_S if self._backlogs else BUSY_WAIT_S if len(claims) >= BUSY_CLAIMS else BATCH_WAIT_S
         return any(0 < counts[key] < rooms[key] for key in self._backlogs.items())
 
     async def _call_with_batch(self, method: str, request: Any) -> Any:

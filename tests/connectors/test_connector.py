@@ -11,7 +11,7 @@ from aiohttp import web
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from connectors.callbacks import CALLBACK_BYTES_MAX
-from connectors.connector import NAMED_MAX
+from connectors.connector import BATCH_WAIT_S, BUSY_CLAIMS, BUSY_WAIT_S, NAMED_MAX, POLL_S
 from connectors.listeners import serving
 from connectors.partner import FAULTS_TO_OPEN, OPEN_S, QUERIES_AHEAD_S
 from connectors.provider_http import ANSWER_BYTES_MAX
@@ -335,6 +335,21 @@ async def test_sends_that_finish_during_a_claim_start_the_next_claim_at_once(rig
     with patch.object(rig.exchange, "call", slow):
         await rig.connector._claim_step()
     assert rig.connector._has_room.is_set()
+
+
+@pytest.mark.parametrize(
+    ("bought", "wait_s"), [(BUSY_CLAIMS - 1, BATCH_WAIT_S), (BUSY_CLAIMS, BUSY_WAIT_S), (BUSY_CLAIMS + 2, POLL_S)]
+)
+async def test_only_a_busy_connector_without_a_backlog_waits_longer_between_claims(rig: Rig, bought, wait_s) -> None:
+    rig.concurrency = BUSY_CLAIMS + 1
+    await rig.restart()
+    for number in range(1, bought + 1):
+        await rig.buy(AFRICAS_TALKING, number)
+    await rig.connector.claim()
+    assert rig.connector._claim_wait_s == wait_s
+    await rig.run_to_the_end()
+    await rig.connector.claim()
+    assert (rig.connector._claim_wait_s, len(rig.network.orders)) == (BATCH_WAIT_S, bought)
 
 
 async def test_stopping_finishes_the_claimed_payments(rig: Rig) -> None:
