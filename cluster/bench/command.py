@@ -80,7 +80,7 @@ class _Peer(click.ParamType[tuple[str, Path | None]]):
 )  # fmt: skip
 @click.option(
     "--rate", type=click.IntRange(1, 100_000),
-    help="With --mix: make this many payments a second, and fail if the cluster falls behind.",
+    help="With --mix: make this many payments a second, and fail if the run does not sustain that.",
 )  # fmt: skip
 @click.option("--kills", type=click.IntRange(1, 10), help="With --mix: kill the leader this many times.")
 @click.option("--outgoing", is_flag=True, help="Measure outgoing payments through one connector process.")

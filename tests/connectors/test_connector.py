@@ -341,15 +341,18 @@ async def test_sends_that_finish_during_a_claim_start_the_next_claim_at_once(rig
     ("bought", "wait_s"), [(BUSY_CLAIMS - 1, BATCH_WAIT_S), (BUSY_CLAIMS, BUSY_WAIT_S), (BUSY_CLAIMS + 2, POLL_S)]
 )
 async def test_only_a_busy_connector_without_a_backlog_waits_longer_between_claims(rig: Rig, bought, wait_s) -> None:
+    async def wait_after_claim_s():
+        with patch("connectors.connector.asyncio", wraps=asyncio) as spy:
+            await rig.connector._claim_step()
+        return spy.timeout.call_args.args[0]
+
     rig.concurrency = BUSY_CLAIMS + 1
     await rig.restart()
     for number in range(1, bought + 1):
         await rig.buy(AFRICAS_TALKING, number)
-    await rig.connector.claim()
-    assert rig.connector._claim_wait_s == wait_s
+    assert await wait_after_claim_s() == wait_s
     await rig.run_to_the_end()
-    await rig.connector.claim()
-    assert (rig.connector._claim_wait_s, len(rig.network.orders)) == (BATCH_WAIT_S, bought)
+    assert (await wait_after_claim_s(), len(rig.network.orders)) == (BATCH_WAIT_S, bought)
 
 
 async def test_stopping_finishes_the_claimed_payments(rig: Rig) -> None:

@@ -1,8 +1,9 @@
 """`kibubu bench --mix` on real processes."""
 
+import asyncio
 from contextlib import nullcontext
 from dataclasses import replace
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from click.testing import CliRunner
@@ -66,17 +67,31 @@ def test_a_schedule_reports_how_far_its_callers_are_behind(monkeypatch):
     assert (len([*iter(paced.next_due_s, None)]), paced.behind_s, back_to_back.behind_s) == (18, 20, 0)
 
 
+async def test_payments_that_end_after_the_planned_time_count_as_late(monkeypatch):
+    async def pay_slowly(others):
+        await asyncio.sleep(0.3)
+        others["refused"] += 1
+        return 0
+
+    meter = Mock(**{"read.return_value.at_s": 0})
+    for name, fake in {"_term": Mock(), "_meter": Mock(return_value=meter), "warm_up": AsyncMock()}.items():
+        monkeypatch.setattr(mix, name, fake)
+    monkeypatch.setattr(mix, "drain", AsyncMock(return_value=Mock(in_review=0)))
+    result = await mix._measure(None, None, MixPlan(seconds=0.1, customers=0, per_second=1_000), pay_slowly, print)
+    assert result.late_s > 0.15
+
+
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [
         ({}, ""),
-        ({"late_s": 291.0}, "the last payment was 291 s late"),
+        ({"late_s": 3.9}, "the last payment was 4 s late"),
         ({"others": {"airtime: route_is_busy": 11}}, "11 payments were not made"),
-        ({"drain_s": 120.0}, "the backlogs took 120 s to empty"),
+        ({"drain_s": 31.0}, "the backlogs took 31 s to empty"),
     ],
 )
 def test_a_run_that_misses_its_rate_fails_after_writing_its_result(tmp_path, monkeypatch, changes, reason):
-    sustained = MixResult(1_000, 2_070, 5, {}, 0, {"send: held_for_review": 10}, 0.5)
+    sustained = MixResult(1_000, 2_070, 30, {}, 0, {"send: held_for_review": 10}, 3)
     monkeypatch.setattr(command, "_cluster", lambda **_: nullcontext())
     monkeypatch.setattr(mix, "measure_mix", Mock(return_value=replace(sustained, **changes)))
     result = CliRunner().invoke(bench, ["--mix", "--rate", "2080", "--output", str(tmp_path)])
