@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from node.ledger import layout
 from node.ledger.columns import AccountKind
 from node.ledger.records import TransferFlag, reference_of
+from node.ledger.ruleset import ATOMIC_GROUPS
 from node.ledger.statuses import PaymentKind
 from node.ledger.tiers import NS
 from node.payments.kinds import KINDS
@@ -51,7 +52,19 @@ _CODES = frozenset(KINDS[kind].code for kind in REPEATABLE)
 
 def saved_billers(view: LedgerView, account: int, as_of_ns: int) -> list[Biller]:
     versions = _SAVED.versions(view.store, account, limit=_VERSIONS_LOOKED_AT)
-    return next((list(one.value.billers) for one in versions if one.timestamp_ns <= as_of_ns), [])
+    return next((_listed(view, one.value) for one in versions if one.timestamp_ns <= as_of_ns), [])
+
+
+def _listed(view: LedgerView, saved: payments_pb2.SavedBillers) -> list[Biller]:
+    """Return the billers of a record, newest first.
+
+    A record is written even if the ledger refuses the payment to its newest biller. A full record therefore keeps the
+    biller that was displaced, who stays on the list in that case.
+    """
+    billers = saved.billers[:]
+    newest = view.history.named(billers[0].payment_id) if billers else None
+    is_refused = newest is None or any(newest.legs["status"].tolist())
+    return billers[is_refused:][:SAVED_BILLERS_MAX]
 
 
 def with_biller_saved(view: LedgerView, order: Order) -> Order:
@@ -60,7 +73,7 @@ def with_biller_saved(view: LedgerView, order: Order) -> Order:
     Each account has one record of billers, which is written with the first payment to a new biller. The history is not
     enough, because school fees, for example, are paid only three times a year.
     """
-    billers, reference = _SAVED.read_or_empty(view.store, order.payer_account).billers, order.reference.decode()
+    billers, reference = _listed(view, _SAVED.read_or_empty(view.store, order.payer_account)), order.reference.decode()
     same = [one for one in billers if _is_biller(one, order.payee_account, reference)]
     if same and _was_paid(view, same[0]):
         return order
@@ -74,7 +87,7 @@ def forget_biller_command(
     view: LedgerView, account: int, biller_account: int, reference: str
 ) -> raft_pb2.Command | None:
     """Return the command that removes a biller, or None if it is not on the list."""
-    billers = list(_SAVED.read_or_empty(view.store, account).billers)
+    billers = _listed(view, _SAVED.read_or_empty(view.store, account))
     others = [one for one in billers if not _is_biller(one, biller_account, reference)]
     return _put_billers(view, account, others) if others != billers else None
 
@@ -90,7 +103,8 @@ def _is_biller(biller: Biller, account: int, reference: str) -> bool:
 
 
 def _put_billers(view: LedgerView, account: int, billers: Sequence[Biller]) -> raft_pb2.Command:
-    kept, version = payments_pb2.SavedBillers(billers=billers[:SAVED_BILLERS_MAX]), _SAVED.version(view.store, account)
+    count = SAVED_BILLERS_MAX + (view.store.rules >= ATOMIC_GROUPS)  # An older node would offer the displaced biller.
+    kept, version = payments_pb2.SavedBillers(billers=billers[:count]), _SAVED.version(view.store, account)
     request_id = derived_id(account, f"{_SAVED.name} {_SAVED.encode(kept).hex()}", version)
     return _SAVED.put(account, kept, request_id=request_id, replaces_version=version)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from kibubu.payments.v1 import payments_pb2 as pb
 from kibubu.raft.v1 import raft_pb2
 
@@ -117,11 +118,32 @@ async def test_billers_outlast_the_look_back_and_only_paid_ones_are_saved(street
     assert [one.reference for one in found.billers] == [f"A{number}" for number in range(SAVED_BILLERS_MAX, 0, -1)]
 
 
-async def test_biller_is_not_offered_if_the_ledger_refuses_its_payment(street: Street) -> None:
-    await pay_bill(street, "A")
-    street.town.node.before_next_entry(lambda: street.town.set_flags(street.biller.account, AccountFlag.FROZEN))
-    assert (await pay_bill(street, "B")).transfer_status_name == "credit_account_frozen"
-    assert [one.reference for one in (await habits(street)).billers] == ["A"]
+async def saved(street: Street) -> str:
+    return "".join(one.reference for one in (await habits(street)).billers)
+
+
+@pytest.mark.parametrize("paid", ["A", "ABCDEFG", "ABCDEFGH", "ABCDEFGHI"])
+async def test_a_payment_that_the_ledger_refuses_saves_and_displaces_no_biller(street: Street, paid: str) -> None:
+    for reference in paid:
+        await pay_bill(street, reference)
+    (other,) = street.town.parties([AccountKind.PAYBILL])
+    street.town.node.before_next_entry(lambda: street.town.set_flags(other.account, AccountFlag.FROZEN))
+    refused = await street.pay(kind=Kind.PAY_BILL, payee=other.number, reference="X", save_biller=True)
+    assert refused.transfer_status_name == "credit_account_frozen"
+    assert await saved(street) == paid[::-1][:SAVED_BILLERS_MAX]
+    await pay_bill(street, "Z")
+    assert await saved(street) == f"{paid}Z"[::-1][:SAVED_BILLERS_MAX]
+
+
+async def test_a_displaced_biller_returns_only_by_a_new_payment(street: Street) -> None:
+    for reference in "ABCDEFGHI":
+        await pay_bill(street, reference)
+    await pay_bill(street, "A", amount_minor=7_000)
+    assert await saved(street) == "AIHGFEDC"
+    await street.call(
+        "ForgetBiller", msisdn=street.me.phone, currency="KES", paybill=street.biller.number, reference="E"
+    )
+    assert await saved(street) == "AIHGFDC"
 
 
 async def test_what_a_typed_number_is(street: Street) -> None:
