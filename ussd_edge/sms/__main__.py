@@ -25,6 +25,11 @@ from ussd_edge.sms.store import OutboxStore, OutboxStoreError
 
 
 async def serve(config: SmsConfig, store: OutboxStore, metrics: Metrics) -> None:
+    """A state file that has been one of several keeps using leases, because only the log has the others' progress."""
+    await (_serve_with_leases if config.standby or store.is_one_of_several else _serve_alone)(config, store, metrics)
+
+
+async def _serve_alone(config: SmsConfig, store: OutboxStore, metrics: Metrics) -> None:
     gateway = config.make_gateway(metrics.count_report)
     async with Client(config.nodes, config.tls) as client:
         outbox = Outbox(client, store, gateway, load_sentences(), config.settings, metrics)
@@ -34,12 +39,12 @@ async def serve(config: SmsConfig, store: OutboxStore, metrics: Metrics) -> None
             await gateway.close()
 
 
-async def serve_with_leases(config: SmsConfig, store: OutboxStore, metrics: Metrics) -> None:
+async def _serve_with_leases(config: SmsConfig, store: OutboxStore, metrics: Metrics) -> None:
     make_gateway = partial(config.make_gateway, metrics.count_report)
     async with Client(config.nodes, config.tls) as client:
         standby = partial(
             Standby, client, make_gateway=make_gateway, words_of=load_sentences(), settings=config.settings,
-            metrics=metrics,
+            metrics=metrics, is_alone=not config.standby,
         )  # fmt: skip
         await until_stopped(run_shards(config.shards, config.book_file, store, partial(Lease, client), standby))
 
@@ -67,7 +72,7 @@ def main() -> int:
     _prepare_for_load()
     try:
         metrics = Metrics(registry, text_log, config.shards)
-        uvloop.run((serve_with_leases if config.standby else serve)(config, store, metrics))
+        uvloop.run(serve(config, store, metrics))
     except* (InvalidRequestError, OutboxStoreError, sqlite3.Error, OSError) as errors:
         failed = errors
         while isinstance(failed, BaseExceptionGroup):

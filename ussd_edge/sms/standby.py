@@ -94,10 +94,12 @@ class Lease:
 class Standby:
     def __init__(
         self, client: Client, lease: Lease, store: OutboxStore, make_gateway: Callable[[], SmsGateway],
-        words_of: Mapping[str, Sentences], settings: OutboxSettings, metrics: Metrics,
+        words_of: Mapping[str, Sentences], settings: OutboxSettings, metrics: Metrics, *, is_alone: bool = False,
     ) -> None:  # fmt: skip
+        """`is_alone` says that no other outbox runs, so this one may send under a leader without leases."""
         self._client, self._lease, self._store, self._make_gateway = client, lease, store, make_gateway
         self._words_of, self._settings, self._metrics = words_of, settings, metrics
+        self._is_alone = is_alone
         self._outbox: Outbox | None = None  # set once the store is up to date
         self._start, self._state = 0, ""
 
@@ -140,10 +142,9 @@ class Standby:
     async def _take(self) -> HoldLeaseResponse | None:
         has_begun = self._store.cursor is not None
         request = HoldLeaseRequest(takes=True, has_begun=has_begun)
-        response = await self._lease.ask(request, was_alone=has_begun and not self._store.is_one_of_several)
-        if response is not None:
-            if has_begun or response.lease_ms:  # An unused file may yet run alone, and must then publish its progress.
-                self._store.become_one_of_several()
+        was_alone = self._is_alone or (has_begun and not self._store.is_one_of_several)
+        if (response := await self._lease.ask(request, was_alone=was_alone)) is not None:
+            self._store.become_one_of_several()
             self._metrics.note_contact()
         return response
 
@@ -315,6 +316,7 @@ async def run_shards(
             for index in range(count)
         ]
         await whole.publish_progress()
+        store.become_one_of_several()
         async with asyncio.TaskGroup() as tasks:
             for index, own in enumerate(stores):
                 tasks.create_task(standby(lease(shard=Shard(index=index, count=count), holder_id=holder_id), own).run())

@@ -12,10 +12,13 @@ from unittest import mock
 import pytest
 from prometheus_client import CollectorRegistry
 
+from kibubu_client import TlsFiles
 from node.service.limits import OUTBOX_HEARD_S, OUTBOX_LEASE_S
 from tests.service.books import Books
 from tests.ussd_edge.sms.events import WORDS_OF
 from tests.ussd_edge.sms.test_standby import Machine, books, pay, until  # noqa: F401
+from ussd_edge.sms.__main__ import serve
+from ussd_edge.sms.config import SmsConfig
 from ussd_edge.sms.formatting import Style
 from ussd_edge.sms.interface import Sms
 from ussd_edge.sms.metrics import Metrics, SmsOutcomeLog
@@ -40,6 +43,13 @@ class Host(Machine):
         lease = partial(Lease, self, lambda: self.books.monotonic_s)
         self.task = asyncio.create_task(run_shards(count, self.file, self.store, lease, standby))
         await self.rounds()
+
+    async def run_without_standby(self) -> None:
+        tls, settings = self.books.authority.issue("outbox", "x"), OutboxSettings(Style())
+        config = SmsConfig(
+            ("", 0), TlsFiles(tls.ca, tls.cert, tls.key), (self.books.address,), self.file, settings, lambda _: self
+        )
+        self.task = asyncio.create_task(serve(config, self.store, Metrics(CollectorRegistry(), self.log)))
 
     def value(self, name: str) -> float | None:
         return self.registry.get_sample_value(f"kibubu_sms_{name}")
@@ -153,13 +163,21 @@ async def test_a_later_outbox_sends_what_was_paid_since_the_first_one_started(
         await later.dispose()
 
 
-async def test_shards_repeat_nothing_of_a_former_standby_that_then_ran_alone(books: Books, hosts) -> None:  # noqa: F811
-    _, host = hosts
-    await host.run(1)
-    await host.stop()
-    await pay(books, 1)
-    host.store.append(books.node.store.applied_position + 1, 0, [])  # as if it had sent those alone
-    await host.run(2)
-    owed = await pay(books, 2)
-    await in_time(books, lambda: set(owed) <= set(host.sent), host)
-    assert sorted(host.sent) == sorted(owed)
+@pytest.mark.parametrize("count", [1, 2])
+@pytest.mark.parametrize("kept", [0, 1])
+async def test_no_text_is_lost_or_repeated_when_standby_is_removed(books: Books, hosts, count: int, kept: int) -> None:  # noqa: F811
+    a, b = hosts
+    await a.run(count)
+    await b.run(count)
+    owed = await pay(books, 1)
+    await in_time(books, lambda: len(a.sent + b.sent) == len(owed), a, b)
+    await asyncio.gather(a.stop(), b.stop())
+    owed += await pay(books, 2)
+    await hosts[kept].run_without_standby()
+    owed += await pay(books, 3)
+    await until(lambda: set(owed) <= set(a.sent + b.sent))
+    await hosts[kept].stop()
+    await hosts[kept].run(2)
+    owed += await pay(books, 4)
+    await in_time(books, lambda: set(owed) <= set(a.sent + b.sent), hosts[kept])
+    assert sorted(a.sent + b.sent) == sorted(owed)

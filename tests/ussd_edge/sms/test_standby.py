@@ -19,7 +19,7 @@ from tests.ussd_edge.sms.events import WORDS_OF
 from ussd_edge.sms.formatting import Style
 from ussd_edge.sms.interface import OnPart, Sms, SmsFailedError, ignore
 from ussd_edge.sms.metrics import Metrics
-from ussd_edge.sms.outbox import Outbox, OutboxSettings
+from ussd_edge.sms.outbox import OutboxSettings
 from ussd_edge.sms.standby import Lease, Standby
 from ussd_edge.sms.store import OutboxStore
 
@@ -45,10 +45,10 @@ class Machine:
         self.calls = self.attempts = 0
         self.task: asyncio.Task[None] | None = None
 
-    async def start(self, **start: Any) -> None:
+    async def start(self, *, is_alone: bool = False, **start: Any) -> None:
         self.registry, lease = CollectorRegistry(), Lease(self, lambda: self.books.monotonic_s)
         settings, metrics = OutboxSettings(Style(), **start), Metrics(self.registry)
-        standby = Standby(self.client, lease, self.store, lambda: self, WORDS_OF, settings, metrics)
+        standby = Standby(self.client, lease, self.store, lambda: self, WORDS_OF, settings, metrics, is_alone=is_alone)
         self.task = asyncio.create_task(standby.run())
         await self.rounds()
 
@@ -231,19 +231,6 @@ async def test_a_configured_start_time_replaces_the_first_request(books: Books, 
     await b.has_sent(await pay(books, 2))
 
 
-async def test_a_new_one_that_later_runs_alone_repeats_nothing(books: Books, pair: Pair) -> None:
-    a, b = pair
-    await a.has_sent(await pay(books, 1))
-    await b.stop()
-    await a.stop()
-    alone = Outbox(b.client, b.store, b, WORDS_OF, OutboxSettings(Style()), Metrics(CollectorRegistry()))
-    b.task = asyncio.create_task(alone.run())
-    await until(lambda: b.store.cursor)
-    texts = await pay(books, 2)
-    await until(lambda: set(texts) <= set(b.sent))
-    assert sorted(b.sent) == sorted(texts)
-
-
 async def test_after_a_restore_none_tells_of_what_is_gone(books: Books, pair: Pair) -> None:
     a, b = pair
     await a.has_sent(before := await pay(books, 1))
@@ -280,3 +267,6 @@ async def test_under_an_older_leader_the_one_that_sent_goes_on(
     a.leader = older_leader
     await a.start()
     assert not a.is_sending, "the other may have taken over meanwhile"
+    await a.stop()
+    await a.start(is_alone=True)
+    await a.has_sent(texts + await pay(books, 5))
