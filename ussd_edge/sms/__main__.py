@@ -25,7 +25,7 @@ from ussd_edge.sms.store import OutboxStore, OutboxStoreError
 
 
 async def serve(config: SmsConfig, store: OutboxStore, metrics: Metrics) -> None:
-    """A state file that has been one of several keeps using leases, because only the log has the others' progress."""
+    """Run the outbox. Once its state file has used leases it always does, because only the log has others' progress."""
     await (_serve_with_leases if config.standby or store.is_one_of_several else _serve_alone)(config, store, metrics)
 
 

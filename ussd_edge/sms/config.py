@@ -83,7 +83,7 @@ class SmsFile(MenuSettings, frozen=True):
     start: Annotated[
         Any,
         Meta(title=_START_RULE),
-        "Where in the change feed a new `book_file` starts. With `standby`, progress in the log takes precedence.",
+        "Where in the change feed a new `book_file` starts. If it uses leases, progress in the log takes precedence.",
     ] = "now"
     standby: Annotated[bool, "Set this on every outbox if you run several, for failover or for sharding."] = False
     shards: Annotated[

@@ -7,6 +7,7 @@ They are based on accounts, so the next holder of a phone number neither sees a 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from itertools import islice
 from typing import Any
 
@@ -39,6 +40,7 @@ from node.service.payments.repeats import bill_account
 from node.service.payments.view import LedgerView, moment_ns
 from node.service.records.codecs import NUMBER_KEY, plain_proto
 from node.service.records.record_type import RecordType
+from node.storage.archive.catalog import ArchiveError
 from node.storage.books.ledger_store import StoredPayment
 from node.storage.books.payments_made import Debit
 
@@ -58,13 +60,15 @@ def saved_billers(view: LedgerView, account: int, as_of_ns: int) -> list[Biller]
 def _listed(view: LedgerView, saved: payments_pb2.SavedBillers) -> list[Biller]:
     """Return the billers of a record, newest first.
 
-    A record is written even if the ledger refuses the payment to its newest biller. A full record therefore keeps the
-    biller that was displaced, who stays on the list in that case.
+    A record is written even if the ledger refuses the payment to its newest biller. That biller is then left out, and
+    the list is as it was before.
     """
     billers = saved.billers[:]
-    newest = view.history.named(billers[0].payment_id) if billers else None
-    is_refused = newest is None or any(newest.legs["status"].tolist())
-    return billers[is_refused:][:SAVED_BILLERS_MAX]
+    with suppress(ArchiveError):  # Bill payments must go on without the archive.
+        newest = view.history.named(billers[0].payment_id) if billers else None
+        if newest is not None and any(newest.legs["status"].tolist()):
+            del billers[0]
+    return billers[:SAVED_BILLERS_MAX]
 
 
 def with_biller_saved(view: LedgerView, order: Order) -> Order:
@@ -73,13 +77,14 @@ def with_biller_saved(view: LedgerView, order: Order) -> Order:
     Each account has one record of billers, which is written with the first payment to a new biller. The history is not
     enough, because school fees, for example, are paid only three times a year.
     """
-    billers, reference = _listed(view, _SAVED.read_or_empty(view.store, order.payer_account)), order.reference.decode()
-    same = [one for one in billers if _is_biller(one, order.payee_account, reference)]
+    saved, reference = _SAVED.read_or_empty(view.store, order.payer_account), order.reference.decode()
+    same = [one for one in saved.billers[:SAVED_BILLERS_MAX] if _is_biller(one, order.payee_account, reference)]
     if same and _was_paid(view, same[0]):
         return order
     payment_id = order.payment_id.to_bytes(16, "big")
     new = Biller(account_number=order.payee_account, reference=reference, payment_id=payment_id)
-    command = _put_billers(view, order.payer_account, [new, *(one for one in billers if one not in same)])
+    others = [one for one in _listed(view, saved) if not _is_biller(one, order.payee_account, reference)]
+    command = _put_billers(view, order.payer_account, [new, *others])
     return replace(order, posting=replace(order.posting, command=command))
 
 
@@ -103,7 +108,8 @@ def _is_biller(biller: Biller, account: int, reference: str) -> bool:
 
 
 def _put_billers(view: LedgerView, account: int, billers: Sequence[Biller]) -> raft_pb2.Command:
-    count = SAVED_BILLERS_MAX + (view.store.rules >= ATOMIC_GROUPS)  # An older node would offer the displaced biller.
+    # The extra place keeps the displaced biller in case the new one's payment is refused. An older node would offer it.
+    count = SAVED_BILLERS_MAX + 1 if view.store.rules >= ATOMIC_GROUPS else SAVED_BILLERS_MAX
     kept, version = payments_pb2.SavedBillers(billers=billers[:count]), _SAVED.version(view.store, account)
     request_id = derived_id(account, f"{_SAVED.name} {_SAVED.encode(kept).hex()}", version)
     return _SAVED.put(account, kept, request_id=request_id, replaces_version=version)

@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest import mock
 
 import pytest
 from kibubu.payments.v1 import payments_pb2 as pb
 from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountFlag, AccountKind
+from node.ledger.ruleset import ATOMIC_GROUPS, SAFEGUARDS
 from node.service.limits import RECENT_WALK_MAX, SAVED_BILLERS_MAX, VOUCHERS_SHOWN_MAX
+from node.service.payments import recent_payees
+from node.service.payments.history import PaymentHistory
+from node.storage.archive.catalog import ArchiveError
 from tests.service.leader import tariffs_with_stop
 from tests.service.one_node import PIN, raw
 from tests.service.street import Kind, Street
@@ -144,6 +149,28 @@ async def test_a_displaced_biller_returns_only_by_a_new_payment(street: Street) 
         "ForgetBiller", msisdn=street.me.phone, currency="KES", paybill=street.biller.number, reference="E"
     )
     assert await saved(street) == "AIHGFDC"
+
+
+async def test_a_new_biller_is_paid_although_the_archive_lacks_an_earlier_one(street: Street) -> None:
+    first, named = b"A" * 16, PaymentHistory.named
+    await pay_bill(street, "A", payment_id=first)
+
+    def without_first(history: PaymentHistory, payment_id: bytes) -> Any:
+        if payment_id == first:
+            raise ArchiveError("a file is missing")
+        return named(history, payment_id)
+
+    with mock.patch.object(PaymentHistory, "named", without_first):
+        assert (await pay_bill(street, "B")).status_name == "ok"
+    assert await saved(street) == "BA"
+
+
+@pytest.mark.parametrize(("rules", "stored"), [(SAFEGUARDS, SAVED_BILLERS_MAX), (ATOMIC_GROUPS, SAVED_BILLERS_MAX + 1)])
+async def test_an_older_node_finds_no_displaced_biller(street: Street, rules: int, stored: int) -> None:
+    street.town.node.put_rules(rules)
+    for reference in "ABCDEFGHIJ":
+        await pay_bill(street, reference)
+    assert len(recent_payees._SAVED.read(street.town.node.store, street.me.account).billers) == stored
 
 
 async def test_what_a_typed_number_is(street: Street) -> None:

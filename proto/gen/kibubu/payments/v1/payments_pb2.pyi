@@ -2435,7 +2435,9 @@ Global___PastPayment: _TypeAlias = PastPayment  # noqa: Y015
 
 @_typing.final
 class SavedBillers(_message.Message):
-    """Storage format: a customer's saved billers, newest first."""
+    """Storage format: a customer's saved billers, newest first. The first does not count if the ledger refused its payment,
+    so from rules version 5 a full list also keeps the biller that the first one displaced.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 
