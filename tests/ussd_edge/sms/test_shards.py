@@ -172,6 +172,7 @@ async def test_no_text_is_lost_or_repeated_when_standby_is_removed(books: Books,
     owed = await pay(books, 1)
     await in_time(books, lambda: len(a.sent + b.sent) == len(owed), a, b)
     await asyncio.gather(a.stop(), b.stop())
+    books.monotonic_s += OUTBOX_LEASE_S  # A lease may have been granted just as its outbox stopped.
     owed += await pay(books, 2)
     await hosts[kept].run_without_standby()
     owed += await pay(books, 3)
