@@ -24,13 +24,13 @@ from node.service.operations.personal_data import remove_payer_name
 from node.service.payments.view import LedgerView
 from node.service.records.transaction import Transaction, Writer
 from node.service.rpc.admission import Admission
-from node.service.rpc.errors import QueueFullError, UnknownOutcomeError
+from node.service.rpc.errors import NotAppliedError, UnknownOutcomeError
 from node.storage.books.ledger_store import LedgerStore
 
 _RECEIVER_BYTES = 512  # reserved in an entry for each receiver of an outbox
 _SUCCESS = range(HTTPStatus.OK, HTTPStatus.MULTIPLE_CHOICES)
 FIRST_TURN = 1
-FULL_PAUSE_S = 0.2
+REFUSED_PAUSE_S = 0.2
 LINGER_S = 0.05  # how long a change that is not urgent waits for others to share its log entry
 
 
@@ -247,8 +247,10 @@ class DeliveryWriter(Writer[DeliveryDraft]):
                 if not await self._submit(commands, taken):
                     raise RuntimeError("the ledger refused a callback record")
                 break
-            except QueueFullError:
-                await asyncio.sleep(FULL_PAUSE_S)
+            except NotAppliedError:  # Giving up within the term would repeat the attempts that are not stored yet.
+                if self._admission.ready_term != self._term:
+                    raise
+                await asyncio.sleep(REFUSED_PAUSE_S)
         self._complete(taken)
         self._on_written(draft)
         self._has_progressed.set()

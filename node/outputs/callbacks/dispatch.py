@@ -18,6 +18,7 @@ from kibubu.business.v1 import callbacks_pb2 as pb
 from kibubu.business.v1.operations_pb2 import Operation
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
+from node.ledger.tiers import NS
 from node.outputs.callbacks import limits, records
 from node.outputs.callbacks.causes import Cause, Causes
 from node.outputs.callbacks.deliveries import (
@@ -39,7 +40,7 @@ from node.service.payments.view import LedgerView
 from node.service.rpc.admission import Admission
 from node.service.rpc.errors import NotAppliedError
 from node.service.rpc.raft_waits import AppliedSignal
-from node.service.supervision import Jobs
+from node.service.supervision import RESTART_S, Jobs
 from node.storage.archive.catalog import ArchiveError
 from node.storage.batch_codec import open_batch
 from node.storage.books.ledger_store import LedgerStore
@@ -91,6 +92,7 @@ class Dispatcher:
         self.schedule = Schedule(self._store)
         self.writer = DeliveryWriter(shared.view, shared.admission, term, self._on_written)
         self._intake = Intake(self._store, shared.causes, self.schedule, self.writer)
+        self._retry_ns = 0  # when to read the log again after a failure, otherwise 0
 
     def leads(self) -> bool:
         return self._shared.admission.ready_term == self._term
@@ -112,7 +114,7 @@ class Dispatcher:
     async def _follow(self) -> None:
         while self.leads():
             self.poll()
-            if not self._intake.position:
+            if self._retry_ns or not self._intake.position:
                 await asyncio.sleep(IDLE_S)
                 continue
             is_catching_up = self._intake.position < self._store.applied_position and not self.writer.is_behind
@@ -123,7 +125,13 @@ class Dispatcher:
 
     def poll(self) -> None:
         now_ns = self._view.time_ns()
-        self._intake.poll(now_ns)
+        if now_ns >= self._retry_ns:
+            self._retry_ns = 0
+            try:
+                self._intake.poll(now_ns)
+            except Exception as error:  # A restart would repeat the attempts that are not stored yet.
+                self._job.report("could not read a log entry, and will try again", error)
+                self._retry_ns = now_ns + int(RESTART_S * NS)
         self.schedule.pass_time(now_ns)
         self._announce()
 
@@ -269,14 +277,15 @@ class Intake:
             if self._writer.is_behind:
                 break
             self._unmarked += 1
-            for cause in self._causes.within(open_batch(batch)) if batch.entry else ():
+            # All causes are found first, so that an error leaves none of them held.
+            for cause in [*self._causes.within(open_batch(batch))] if batch.entry else ():
                 if cause.offset >= self._offset:
                     self._hold(batch.position, cause, now_ns)
                     self._unmarked = 0
             self.position, self._offset = batch.position + 1, 0
             if len(self._held) >= min(limits.HELD_MAX, self._writer.room):
                 self.store_all()
-        self._set_timer()
+            self._set_timer()
         if self._unmarked > UNMARKED_ENTRIES_MAX and not self._held:
             self._writer.add(partial(DeliveryDraft.mark, position=self.position))
             self._unmarked = 0

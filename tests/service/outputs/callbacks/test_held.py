@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+from unittest import mock
 
 import pytest
 from kibubu.business.v1 import callbacks_pb2 as pb
 
-from node.outputs.callbacks import dispatch, limits, records
+from node.outputs.callbacks import deliveries, dispatch, limits, records
+from node.outputs.callbacks.causes import Causes
+from node.service.rpc.errors import NotAppliedError
+from node.service.supervision import RESTART_S, Jobs
+from node.storage.archive.catalog import ArchiveError
 from tests.service.outputs.callbacks.office import Office
 
 
@@ -64,6 +69,41 @@ async def test_new_leader_sends_held_deliveries_again_and_ignores_their_old_tick
     assert [one.event for one in office.claim_at_once()] == [second.event, third.event]
     await office.report([first, second])
     assert await office.states() == [pb.DELIVERY_STATE_DELIVERED, *[pb.DELIVERY_STATE_PENDING] * 2]
+
+
+async def test_leader_that_cannot_store_deliveries_for_a_while_repeats_none(
+    office: Office, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(deliveries, "REFUSED_PAUSE_S", 0)
+    office.end_operations()
+    await office.report(office.claim_at_once())
+    refusal = NotAppliedError("not every node has the new master key yet")
+    with mock.patch.object(office.leader.admission, "submit", side_effect=refusal) as submit:
+        storing = asyncio.create_task(office.catch_up())
+        while submit.call_count < 3 and not storing.done():
+            await asyncio.sleep(0)
+        assert office.claim_at_once() == []
+    await storing
+    assert await office.states() == [pb.DELIVERY_STATE_DELIVERED]
+
+
+async def test_entry_that_cannot_be_read_delays_later_callbacks_and_repeats_none(office: Office) -> None:
+    (earlier,), middle, (later,) = office.end_operations(), office.end_operations(2), office.end_operations()
+    job, delivery_of = office.leader.view.cached(Jobs)["callbacks"], Causes._delivery
+
+    def without_archive(causes, operation, *others):
+        if operation.operation_id == middle[1]:
+            raise ArchiveError("a file is missing")
+        return delivery_of(causes, operation, *others)
+
+    with mock.patch.object(Causes, "_delivery", without_archive):
+        sent = office.claim_at_once()
+        await office.report(sent)
+        for failures in (1, 2):
+            assert (await office.drain(), job.failures) == ([], failures)
+            office.pass_time(RESTART_S)
+    sent += await office.drain()
+    assert [one.event.operation.operation_id for one in sent] == [earlier, *middle, later]
 
 
 async def test_result_of_a_request_without_a_key_keeps_its_attempt_across_leaders(office: Office) -> None:
