@@ -64,6 +64,11 @@ class LogFollower:
         self._older: list[int] = []  # Earlier positions with open reservations that are still to be read.
         self._waiting: Collection[int] = ()  # The references of those reservations.
 
+    @property
+    def has_older(self) -> bool:
+        """Whether some reservations from before this node became the leader are still to be returned."""
+        return bool(self._older)
+
     def forget(self) -> None:
         """Reset the follower. Call this when the node is not the leader."""
         self._read_to, self._older, self._waiting = -1, [], ()

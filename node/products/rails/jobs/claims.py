@@ -55,6 +55,9 @@ class Claims:
         """
         term = self._admission.ready_term
         await self._engine.catch_up()
+        while claim_id and self._engine.is_loading:  # An earlier attempt's payments may be among the last to be read.
+            await asyncio.sleep(0)
+            await self._engine.catch_up()
         if claim_id and not 0 < term == self._admission.ready_term:  # An empty response would end the retries.
             raise self._admission.not_leader()
         for one in capacities:

@@ -75,6 +75,7 @@ class OutgoingEngine:
         self._retry_at, self._reconciled = 0.0, set[tuple[int, str, str]]()
         self._following = asyncio.Lock()
         self._term = 0  # the term for which the schedule was built
+        self.is_loading = False  # The schedule still lacks some payments of earlier leaders.
         self._has_read_follow_ups = False
         self._decided: list[int] = []  # payments whose records an approval has written since the last poll
         self._doubts: dict[int, int] = {}  # those of earlier leaders that are not in the schedule yet
@@ -120,6 +121,7 @@ class OutgoingEngine:
             except Exception:
                 self.forget()  # Payments may have been skipped.
                 raise
+            self.is_loading = self._follower.has_older
 
     async def _read_new_entries(self) -> None:
         """Add pending payments to the schedule in slices, because a new leader may find a long backlog."""

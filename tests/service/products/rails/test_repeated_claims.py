@@ -6,6 +6,7 @@ import pytest
 from kibubu.rails.v1 import rails_pb2 as pb
 
 from node.ledger.columns import AccountFlag
+from node.service.payments import log_follower
 from tests.service.products.rails.exchange import PRICE_MINOR, Exchange
 from tests.service.street import AbortedError
 
@@ -36,6 +37,16 @@ async def test_only_a_retry_gets_the_sends_again_even_from_new_leaders(exchange)
     assert exchange.money() == (PRICE_MINOR, PRICE_MINOR)
     changes = (await exchange.call("GetOutgoingPayment", payment_id=(1).to_bytes(16))).changes
     assert [one.state for one in changes] == [pb.STATE_RESERVED, pb.STATE_SENDING, pb.STATE_SETTLED]
+
+
+@pytest.mark.parametrize("limit", ["ENTRIES_IN_READ_MAX", "OLDER_PAYMENTS_MAX"])
+async def test_a_retry_gets_its_sends_from_behind_a_long_backlog_of_a_new_leader(exchange, monkeypatch, limit):
+    for number in range(1, 13):
+        await exchange.buy(number)
+    assert (len(await sends(exchange, OTHER)), await sends(exchange, FIRST)) == (10, [11, 12])
+    monkeypatch.setattr(log_follower, limit, 1)
+    exchange.new_leader()
+    assert await sends(exchange, FIRST) == [11, 12]
 
 
 async def test_a_retry_waits_for_an_intent_that_is_on_its_way_into_the_log(exchange):
