@@ -73,6 +73,19 @@ async def test_only_a_contradicting_callback_is_stored_and_outlasts_an_outage(no
     assert await exchange.claim() == []
 
 
+@pytest.mark.parametrize("is_unclaimed", [False, True])
+async def test_a_late_or_repeated_report_of_a_delivery_does_not_hide_its_reversal(node, is_unclaimed):
+    exchange = await sent(node)
+    await exchange.report(1, pb.OUTCOME_SETTLED, is_unclaimed=is_unclaimed)
+    await exchange.call("RequestQueries", queries=[{"partner": "alpha", "payment_id": raw(1), "denies_delivery": True}])
+    await exchange.report(1, pb.OUTCOME_SETTLED)
+    await exchange.wait(2)
+    assert await exchange.claim() == [(1, pb.ACTION_QUERY)]
+    await exchange.report(1, pb.OUTCOME_SETTLED)
+    await exchange.wait(3_600)
+    assert await exchange.claim() == []
+
+
 async def test_denied_delivery_is_found_a_page_at_a_time_without_an_index_record(node, monkeypatch):
     monkeypatch.setattr(outgoing, "SEARCH_PAGE_MAX", 2)
     monkeypatch.setattr(outgoing, "WANTED_MAX", 1)
