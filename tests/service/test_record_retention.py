@@ -7,12 +7,18 @@ from kibubu.business.v1 import callbacks_pb2, operations_pb2
 from kibubu.rails.v1 import rails_pb2
 
 from node.outputs.callbacks import dispatch
+from node.products.rails.jobs.crediting import COMMIT_WAIT_NS, INCOMING_JOB
+from node.products.rails.records import incoming
+from node.service.accounts.status import is_blocked
 from node.service.records.record_type import RETENTIONS
+from node.service.supervision import Jobs
 from node.storage.archive.catalog import ArchiveError
 from node.storage.books.documents import ArchivedDocument
+from tests.service.products.fraud_reports.hotline import TAKEOVER, Hotline
 from tests.service.products.rails.exchange import FUNDS_MINOR
 from tests.service.products.rails.hub import AMOUNT_MINOR, Hub
 from tests.service.products.rails.test_incoming import allocate
+from tests.service.products.rails.test_take_backs import PROVISIONAL, Scheme
 from tests.service.street import Context
 from tests.service.test_budgets import COUNT, Platform
 from tests.storage.archive.moved import assert_proven, move
@@ -83,3 +89,38 @@ async def test_archived_incoming_payment_is_not_credited_again_and_can_leave_sus
     (waiting,) = await hub.in_suspense()
     await hub.approve(await allocate(hub, waiting, "otieno"))
     assert hub.available("otieno") == FUNDS_MINOR + 2 * AMOUNT_MINOR
+
+
+def lose_archive(store):
+    for path in (reader := store.database.archive).folder.glob("*.parquet"):
+        path.unlink()
+    for cache in (reader._kept_group, reader._kept_batch, store.database._writes_at):
+        cache.cache_clear()
+
+
+async def test_incoming_payments_reach_staff_although_the_archive_lacks_one_in_review(node):
+    hub = Scheme(node)
+    node.put_rules()
+    await hub.receive(**PROVISIONAL)
+    await hub.poll(COMMIT_WAIT_NS)
+    archive(node)
+    lose_archive(node.store)
+    await hub.receive(reference="REF-2", **PROVISIONAL)
+    for _ in range(2):
+        await hub.poll(COMMIT_WAIT_NS)
+    assert len([*incoming.open_reviews(node.store)]) == 2
+    assert hub.leader.view.cached(Jobs)[INCOMING_JOB].failures == 1
+
+
+async def test_fraud_report_secures_a_wallet_although_the_archive_lacks_an_earlier_report(tmp_path):
+    bank = Hotline(tmp_path)
+    await bank.send(bank.me, bank.mule, 5_000)
+    await bank.report()
+    await bank.judge("REJECTED")
+    archive(bank.node)
+    lose_archive(bank.store)
+    bank.new_people()
+    await bank.send(bank.me, bank.mule, 6_000)
+    assert (await bank.report(kind=TAKEOVER, since_s=600)).held_minor == 6_000
+    assert is_blocked(bank.store, bank.me.account)
+    bank.close()

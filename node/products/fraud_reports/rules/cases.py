@@ -43,6 +43,7 @@ from node.service.payments.view import LedgerView
 from node.service.records.transaction import Transaction
 from node.service.rpc.codec import id_from_bytes
 from node.service.rpc.errors import InvalidRequestError
+from node.storage.archive.catalog import ArchiveError
 from node.storage.books.ledger_store import LedgerStore, StoredPayment
 
 PAYMENTS_MAX = 50  # in one report, which takes the largest
@@ -166,9 +167,13 @@ def is_retry(request_key: str, earlier: Sequence[str]) -> bool:
 
 
 def _write(store: LedgerStore, transaction: Transaction, report: FraudReport) -> None:
-    number, last = report.number, transaction.read_or_empty(REGISTER, REGISTER_KEY).last
-    first = min(next(active_reports(store, transaction.now_ns), report).number, number)
-    transaction.put(REGISTER, REGISTER_KEY, ReportRegister(last=max(last, number), first_active=first, changed=number))
+    number, before = report.number, transaction.read_or_empty(REGISTER, REGISTER_KEY)
+    try:
+        first = next(active_reports(store, transaction.now_ns), report).number
+    except ArchiveError:  # A victim's wallet must be secured even if somebody else's old report cannot be read.
+        first = before.first_active
+    register = ReportRegister(last=max(before.last, number), first_active=min(first, number), changed=number)
+    transaction.put(REGISTER, REGISTER_KEY, register)
     transaction.put(REPORT, number, report)
 
 

@@ -29,14 +29,14 @@ from node.products.rails.rules.deposits import TrustDeposits
 from node.products.rails.rules.incoming_review import PAGE_MAX
 from node.products.rails.terms import RECEIVE_FROM_PARTNER, Partner, is_open
 from node.service.accounts.freezes import legal_refusals
-from node.service.accounts.status import SHUT
+from node.service.accounts.status import SHUT, is_closed
 from node.service.payments.history import reference_beginning
 from node.service.payments.order import OK, Order
 from node.service.payments.screening import BlockedParties
 from node.service.payments.stages.validation import dry_run
 from node.service.product import NodeParts
 from node.service.records.codecs import TEXT, TEXT_KEY
-from node.service.records.record_type import RecordType, always
+from node.service.records.record_type import RecordType
 from node.service.records.transaction import Transaction
 from node.service.rpc.errors import (
     InvalidRequestError,
@@ -45,6 +45,7 @@ from node.service.rpc.errors import (
     ServiceError,
     UnknownOutcomeError,
 )
+from node.service.supervision import Jobs
 
 REFERENCE_LENGTH_MAX, PAYEE_LENGTH_MAX, ACCOUNT_LENGTH_MAX, DIGEST_BYTES_MAX = 100, 140, 34, 32
 AMOUNT_MINOR_MAX = 10**15
@@ -52,7 +53,7 @@ STEPS_MAX = 4  # attempts in one call
 INCOMING_JOB, INCOMING_POLL_S = "incoming-payments", 2.0
 COMMIT_WAIT_NS = 900 * 10**9  # after which a provisional credit goes to staff
 # Lists the provisional credits under POSITION/ID. The record `checked` holds the last key that the job has checked.
-PROVISIONAL = RecordType("incoming-provisional", TEXT_KEY, TEXT, is_finished=always)
+PROVISIONAL = RecordType("incoming-provisional", TEXT_KEY, TEXT, is_finished=lambda checked: not checked)
 _UNFINISHED = (pb.INCOMING_RESULT_RESERVED, pb.INCOMING_RESULT_TRY_AGAIN)
 _AUTHOR = "connector"
 
@@ -76,7 +77,7 @@ class IncomingPayments:
     def __init__(self, parts: NodeParts) -> None:
         self._view, self._store, self._admission = parts.view, parts.view.store, parts.admission
         self._pipeline, self._routes = parts.pipeline, terms.routes_of(parts.view)
-        self._blocked = parts.view.cached(BlockedParties)
+        self._blocked, self._job = parts.view.cached(BlockedParties), parts.view.cached(Jobs)[INCOMING_JOB]
         self._reviewed_key = ""
         self._deposits = TrustDeposits(parts, self._suspense)
 
@@ -170,9 +171,12 @@ class IncomingPayments:
         page = REVIEW.page(self._store, self._reviewed_key, PAGE_MAX)
         self._reviewed_key = page[-1].key if len(page) == PAGE_MAX else ""
         for one in page:
-            if (review := one.value).is_open or review.is_overdue:
-                with suppress(ServiceError):  # Its account may not be ready, and the others must not wait.
-                    await self._finish(INCOMING.read_or_empty(self._store, int(one.key, 16)))
+            if not ((review := one.value).is_open or review.is_overdue):
+                continue
+            # The archive may lack its record, or its account may not be ready. The others must not wait.
+            if facts := self._job.attempt(f"payment {one.key}", INCOMING.read_or_empty, self._store, int(one.key, 16)):
+                with suppress(ServiceError):
+                    await self._finish(facts)
 
     async def _queue_overdue(self) -> bool:
         """Check the next page of provisional credits, and return whether another may be due."""
@@ -297,7 +301,7 @@ class IncomingPayments:
             review = replace(review, tried_minor=claimed_minor, is_open=True)
             if facts.is_from_statement and amendments.REJECTION not in review.claims:
                 review = replace(review, detail="credited from a statement, which may already have deducted this")
-            else:
+            elif not is_closed(self._store, incoming.source_of(self._store, facts)):  # The ledger would always refuse.
                 recovered, transfers = incoming.recovering(self._view, facts, review)
                 legs = np.frombuffer(transfers, TRANSFER)
                 if transfers and not any(legal_refusals(self._store, legs, self._admission.unapplied_commands)):

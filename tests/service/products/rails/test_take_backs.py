@@ -127,12 +127,13 @@ async def test_take_back_recovers_the_rest_if_the_payee_spends_at_the_same_time(
     assert (hub.available("otieno"), await hub.reviews()) == (0, [("taken_back", AMOUNT_MINOR - 200)])
 
 
-async def test_take_back_reaches_staff_even_if_the_ledger_refuses_every_recovery(hub):
+async def test_take_back_for_a_closed_account_is_left_to_staff_and_not_tried_again(hub):
     await hub.receive()
     hub.node.fund(hub.accounts["hub"], AMOUNT_MINOR, hub.accounts["issuance"])
     hub.node.set_flags(hub.accounts["hub"], AccountFlag.CLOSED)
-    assert await hub.amend() == pb.INCOMING_RESULT_TRY_AGAIN
-    assert await hub.reviews() == [("taken_back", AMOUNT_MINOR)]
+    result, before = await hub.amend(), hub.node.proposed
+    await hub.poll()
+    assert (hub.node.proposed, result, await hub.reviews()) == (before, CREDITED, [("taken_back", AMOUNT_MINOR)])
 
 
 async def test_job_recovers_a_take_back_that_a_failed_leader_has_recorded_without_its_money(hub):
