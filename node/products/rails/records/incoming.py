@@ -328,7 +328,9 @@ def recovery_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Even
         return None
     event = manual_debits.event_of(view, manual_debits.ManualDebit(legs[-1], "", (*legs[:-1],)))
     event.is_reversed = True
-    return feed_pb2.Event(manual_debit=event) if event.payment.payer_msisdn else None
+    # Later events are numbered after this one, so its existence must not depend on what can change, such as a phone.
+    is_from_suspense = view.parties.kind_of(event.payer_account) == AccountKind.SUSPENSE
+    return None if is_from_suspense else feed_pb2.Event(manual_debit=event)
 
 
 def _returns_of(view: LedgerView, facts: Facts, credited: int) -> list[StoredTransfer]:

@@ -107,6 +107,16 @@ async def test_take_backs_are_booked_once_in_any_order(hub):
     assert await hub.reviews() == [("taken_back", 0)] * 7
 
 
+async def test_recovery_stays_in_the_feed_after_the_payee_loses_the_phone_number(hub):
+    await hub.receive()
+    await hub.amend()
+    before = [(one.position, one.offset) for one in hub.events() if one.HasField("manual_debit")]
+    handle = {"key": "msisdn", "value": "254712000002"}
+    hub.node.command(remove_handle={"account_number": hub.accounts["otieno"], "handle": handle})
+    after = [one for one in hub.events() if one.HasField("manual_debit")]
+    assert [(one.position, one.offset, one.manual_debit.payment.payer_msisdn) for one in after] == [(*before[0], "")]
+
+
 async def test_leader_change_leaves_no_take_back_whose_money_is_still_spendable(hub):
     await hub.receive()
     hub.node.immediate = False
