@@ -240,9 +240,10 @@ class PaymentColumns:
             **self._people(), **{name: column.tolist() for name, column in numbers.items()},
         )  # fmt: skip
         for field, names, amounts_minor in self._taxes():
-            for name in dict.fromkeys(names[amounts_minor > 0].tolist()):
-                column = (amounts_minor * (names == name)).sum(axis=0)
-                getattr(plain, field).add(name=name.decode(), amount_minor=column.tolist())
+            for nth_names, nth_minor in zip(names, amounts_minor, strict=True):  # so each payment keeps its order
+                for name in dict.fromkeys(nth_names[nth_minor > 0].tolist()):
+                    column = nth_minor * (nth_names == name)
+                    getattr(plain, field).add(name=name.decode(), amount_minor=column.tolist())
         return plain
 
     def _taxes(self) -> Iterator[tuple[str, Records, Int64s]]:

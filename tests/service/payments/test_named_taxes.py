@@ -30,6 +30,7 @@ from tests.service.outputs.feed.test_full_events import events_of, pages_of
 from tests.service.statements.reader import Reader
 from tests.service.taxed import TAXED, named, open_tax_accounts
 from tests.service.town import Town
+from ussd_edge.sms.source import _taxes_by_payment
 
 OF_SEND = [("Duty", 100), ("VAT", 176), ("Levy", 1_500)]
 OF_SHARE = [("Duty", 100), ("VAT", 176)]
@@ -85,6 +86,14 @@ async def test_quote_outcome_retry_statement_and_feed_name_the_taxes(town, monke
     together = events_of(town)
     monkeypatch.setattr(vectorised_events, "are_ordinary_transfers", lambda outcomes: np.zeros(len(outcomes), bool))
     assert events_of(town) == together
+
+
+async def test_columns_keep_the_order_of_taxes_although_an_earlier_payment_owes_only_the_last(town):
+    leader = town.leader()
+    for number, amount_minor in ((1, 20_000), (2, 100_000)):
+        await leader.pay(number, **town.send | {"amount_minor": amount_minor})
+    (page,) = pages_of(town, in_columns=True)
+    assert _taxes_by_payment(page.content.plain.taxes, 2) == [(("Levy", 300),), (*OF_SEND,)]
 
 
 async def test_every_way_to_pay_is_taxed_only_if_its_money_moves(town):

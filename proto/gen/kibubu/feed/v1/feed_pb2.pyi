@@ -629,7 +629,7 @@ class PlainPayments(_message.Message):
 
     @_builtins.property
     def taxes(self) -> _containers.RepeatedCompositeFieldContainer[Global___TaxColumn]:
-        """one column for each name, in place of one value for each payment"""
+        """columns in each payment's order of taxes, so a name may recur"""
 
     @_builtins.property
     def payee_taxes(self) -> _containers.RepeatedCompositeFieldContainer[Global___TaxColumn]: ...
