@@ -54,7 +54,7 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.audit import Actor, Divide, by_payment_id, for_same_actor, write_for
 from node.service.rpc.errors import NotAppliedError, ServiceError, UnknownOutcomeError
 from node.service.rpc.metrics import NodeMetrics
-from node.service.rpc.revocations import Watch
+from node.service.rpc.revocations import ANY_KEY, Watch
 from node.storage.damage import STORAGE_FAILURES
 from node.storage.disk.free_space import FreeSpaceMonitor, SpaceLevel
 
@@ -139,9 +139,13 @@ class PaymentPipeline:
         """Pay validated bulk rows on the fast path, in a micro-batch of their own.
 
         `ids` maps the index of each row to pay to its payment ID, which was new in `term`. A row whose account is
-        locked is missing from the result, and the caller must pass it to `decide_all`.
+        locked, or whose payer may just be losing its authority, is missing from the result. The caller must pass it
+        to `decide_all`.
         """
         if not term or self.queue_length + len(ids) > QUEUED_PAYMENTS_MAX:
+            return {}
+        watch = self._admission.revocations.watch()
+        if watch.accounts and not watch.accounts.isdisjoint([ANY_KEY, *rows.rows[:, PAYER].tolist()]):
             return {}
         call, batch, payees = Call(len(ids)), [], rows.rows[:, PAYEE].tolist()
         for index, (row, payment_id) in enumerate(ids.items()):
@@ -149,8 +153,8 @@ class PaymentPipeline:
                 batch.append(one)
             else:
                 call.put(index, _SKIPPED)
-        if batch:
-            self._start(self._run_batch(batch, Watch(set()), self._pacer.wake), self._batches)
+        if batch:  # The rows are submitted at once, so that no later revocation can precede them in the log.
+            self._start(self._run_batch(batch, watch, self._pacer.wake), self._batches, at_once=True)
         replies = dict(zip(ids, await call.replies(), strict=True))
         items = iter(response_of([one for one in replies.values() if isinstance(one, bytes)]).items)
         return {
@@ -287,8 +291,8 @@ class PaymentPipeline:
             self._failure(error)
             call.fail(error)
 
-    def _start(self, work: Coroutine[None, None, None], tasks: set[asyncio.Task[None]]) -> None:
-        task = self._loop.create_task(work)
+    def _start(self, work: Coroutine[None, None, None], tasks: set[asyncio.Task[None]], at_once: bool = False) -> None:
+        task = asyncio.Task(work, loop=self._loop, eager_start=True) if at_once else self._loop.create_task(work)
         tasks.add(task)  # The event loop keeps only weak references to tasks.
         task.add_done_callback(tasks.discard)
 

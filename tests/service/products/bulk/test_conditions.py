@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from functools import partial
@@ -132,3 +133,26 @@ async def test_a_payees_second_row_waits_for_its_turn(firm: Firm) -> None:
     firm.submit([(payee.phone, 100_000, ""), (payee.phone, 200_000, "")])
     plain: Any = await plain_of(firm)
     assert [*await firm.leader.pipeline.decide_bulk_rows(plain.batch, plain.ids, 1)] == [0]
+
+
+@pytest.mark.parametrize("turns", range(-3, 12))
+async def test_no_row_follows_its_payers_block_in_the_log(firm: Firm, turns: int) -> None:
+    """The block is submitted this many turns of the event loop after the payout has begun."""
+    firm.hire(2)
+    node, blocked = firm.town.node, {"account_number": firm.payer.account}
+    node.immediate = False
+
+    async def after(count: int, work: Any) -> Any:
+        for _ in range(count):
+            await asyncio.sleep(0)
+        return await work
+
+    block = firm.leader.admission.submit(commands=[raft_pb2.Command(request_id=b"b" * 16, block_account=blocked)])
+    both = asyncio.gather(after(turns, block), after(-turns, firm.pay()))
+    while not both.done():
+        await after(20, asyncio.sleep(0))
+        if node.waiting:
+            node.apply_next()
+    applied, results = both.result()
+    for outcome in (one.outcome for one in results):
+        assert outcome.status_name == "pin_locked" or (outcome.status, outcome.position < applied.position) == (0, True)
