@@ -7,7 +7,7 @@ from kibubu.business.v1 import callbacks_pb2, operations_pb2
 from kibubu.rails.v1 import rails_pb2
 
 from node.outputs.callbacks import dispatch
-from node.products.rails.jobs.crediting import COMMIT_WAIT_NS, INCOMING_JOB
+from node.products.rails.jobs.crediting import COMMIT_WAIT_NS, INCOMING_JOB, IncomingPayments
 from node.products.rails.records import incoming
 from node.service.accounts.status import is_blocked
 from node.service.records.record_type import RETENTIONS
@@ -98,7 +98,7 @@ def lose_archive(store):
         cache.cache_clear()
 
 
-async def test_incoming_payments_reach_staff_although_the_archive_lacks_one_in_review(node):
+async def test_overdue_credit_is_queued_although_the_archive_lacks_another_in_review(node):
     hub = Scheme(node)
     node.put_rules()
     await hub.receive(**PROVISIONAL)
@@ -110,6 +110,16 @@ async def test_incoming_payments_reach_staff_although_the_archive_lacks_one_in_r
         await hub.poll(COMMIT_WAIT_NS)
     assert len([*incoming.open_reviews(node.store)]) == 2
     assert hub.leader.view.cached(Jobs)[INCOMING_JOB].failures == 1
+
+
+async def test_incoming_payment_whose_credit_cannot_be_read_is_set_aside(node):
+    hub = Scheme(node)
+    for reference in "AB":
+        await hub.receive(reference=reference, **PROVISIONAL)
+    with patch.object(IncomingPayments, "_finish", side_effect=ArchiveError("a file is missing")) as finish:
+        for _ in range(2):
+            await hub.poll(COMMIT_WAIT_NS)
+    assert finish.call_count == len(hub.leader.view.cached(Jobs)[INCOMING_JOB].described().set_aside) == 2
 
 
 async def test_fraud_report_secures_a_wallet_although_the_archive_lacks_an_earlier_report(tmp_path):

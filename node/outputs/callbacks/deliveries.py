@@ -24,7 +24,8 @@ from node.service.operations.personal_data import remove_payer_name
 from node.service.payments.view import LedgerView
 from node.service.records.transaction import Transaction, Writer
 from node.service.rpc.admission import Admission
-from node.service.rpc.errors import NotAppliedError, UnknownOutcomeError
+from node.service.rpc.errors import NotAppliedError, NotLeaderError, QueueFullError, UnknownOutcomeError
+from node.service.supervision import Jobs
 from node.storage.books.ledger_store import LedgerStore
 
 _RECEIVER_BYTES = 512  # reserved in an entry for each receiver of an outbox
@@ -247,9 +248,11 @@ class DeliveryWriter(Writer[DeliveryDraft]):
                 if not await self._submit(commands, taken):
                     raise RuntimeError("the ledger refused a callback record")
                 break
-            except NotAppliedError:  # Giving up within the term would repeat the attempts that are not stored yet.
+            except NotAppliedError as error:  # Giving up would repeat the attempts that are not stored yet.
                 if self._admission.ready_term != self._term:
                     raise
+                if not isinstance(error, QueueFullError | NotLeaderError):
+                    self._view.cached(Jobs)["callbacks"].count_failure(error)
                 await asyncio.sleep(REFUSED_PAUSE_S)
         self._complete(taken)
         self._on_written(draft)

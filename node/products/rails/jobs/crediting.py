@@ -46,6 +46,7 @@ from node.service.rpc.errors import (
     UnknownOutcomeError,
 )
 from node.service.supervision import Jobs
+from node.storage.archive.catalog import ArchiveError
 
 REFERENCE_LENGTH_MAX, PAYEE_LENGTH_MAX, ACCOUNT_LENGTH_MAX, DIGEST_BYTES_MAX = 100, 140, 34, 32
 AMOUNT_MINOR_MAX = 10**15
@@ -173,10 +174,14 @@ class IncomingPayments:
         for one in page:
             if not ((review := one.value).is_open or review.is_overdue):
                 continue
-            # The archive may lack its record, or its account may not be ready. The others must not wait.
-            if facts := self._job.attempt(f"payment {one.key}", INCOMING.read_or_empty, self._store, int(one.key, 16)):
-                with suppress(ServiceError):
-                    await self._finish(facts)
+            # The archive may lack a file, or its account may not be ready. The others must not wait.
+            item = f"payment {one.key}"
+            if facts := self._job.attempt(item, INCOMING.read_or_empty, self._store, int(one.key, 16)):
+                try:
+                    with suppress(ServiceError):
+                        await self._finish(facts)
+                except ArchiveError as error:
+                    self._job.set_aside(item, error)
 
     async def _queue_overdue(self) -> bool:
         """Check the next page of provisional credits, and return whether another may be due."""
@@ -291,7 +296,10 @@ class IncomingPayments:
         raise NotAppliedError("the ledger has refused to take the money back")
 
     def _add_follow_up(self, transaction: Transaction, facts: Facts, standing: IncomingState) -> None:
-        """Recover what the partner has newly taken back of a finished payment, and end its wait for a commit."""
+        """Recover what the partner has newly taken back of a finished payment, and end its wait for a commit.
+
+        Nothing is recovered for a missing or closed account, because the ledger would refuse it at every poll.
+        """
         if standing.received.result in _UNFINISHED or (review := transaction.read(REVIEW, facts.incoming_id)) is None:
             return
         standing.received.is_rejected = amendments.REJECTION in review.claims
@@ -301,7 +309,7 @@ class IncomingPayments:
             review = replace(review, tried_minor=claimed_minor, is_open=True)
             if facts.is_from_statement and amendments.REJECTION not in review.claims:
                 review = replace(review, detail="credited from a statement, which may already have deducted this")
-            elif not is_closed(self._store, incoming.source_of(self._store, facts)):  # The ledger would always refuse.
+            elif (source := incoming.source_of(self._store, facts)) and not is_closed(self._store, source):
                 recovered, transfers = incoming.recovering(self._view, facts, review)
                 legs = np.frombuffer(transfers, TRANSFER)
                 if transfers and not any(legal_refusals(self._store, legs, self._admission.unapplied_commands)):

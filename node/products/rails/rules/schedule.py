@@ -154,7 +154,7 @@ class OutgoingSchedule:
         """
         has_new_callback = not entry.query_pause_ns  # It arrived during the lease.
         may_repeat = entry.query_pause_ns < QUERY_PAUSE_NS_MAX or now_ns < entry.query_until_ns
-        entry.is_query_requested &= has_new_callback or (may_repeat and not (is_answered and entry.is_leased))
+        entry.is_query_requested &= has_new_callback or not entry.is_leased or (not is_answered and may_repeat)
         pause_ns, partner, progress = entry.query_pause_ns, entry.standing.payment.partner, entry.standing.progress
         if progress.state is OutgoingState.ACCEPTED and progress.provider_reference and not entry.is_query_requested:
             if self._early.pop((partner, progress.provider_reference), False):

@@ -84,6 +84,7 @@ async def test_leader_that_cannot_store_deliveries_for_a_while_repeats_none(
             await asyncio.sleep(0)
         assert office.claim_at_once() == []
     await storing
+    assert office.leader.view.cached(Jobs)["callbacks"].failures == submit.call_count
     assert await office.states() == [pb.DELIVERY_STATE_DELIVERED]
 
 

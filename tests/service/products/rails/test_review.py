@@ -86,6 +86,16 @@ async def test_a_late_or_repeated_report_of_a_delivery_does_not_hide_its_reversa
     assert await exchange.claim() == []
 
 
+async def test_a_late_report_does_not_hide_the_reversal_of_a_payment_that_is_rarely_queried(node):
+    exchange = await sent(node)
+    for _ in range(12):
+        await exchange.report(1, pb.OUTCOME_ACCEPTED)
+    await exchange.call("RequestQueries", queries=[{"partner": "alpha", "payment_id": raw(1), "denies_delivery": True}])
+    await exchange.report(1, pb.OUTCOME_SETTLED)
+    await exchange.wait(600)
+    assert await exchange.claim() == [(1, pb.ACTION_QUERY)]
+
+
 async def test_denied_delivery_is_found_a_page_at_a_time_without_an_index_record(node, monkeypatch):
     monkeypatch.setattr(outgoing, "SEARCH_PAGE_MAX", 2)
     monkeypatch.setattr(outgoing, "WANTED_MAX", 1)
