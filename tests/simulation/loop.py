@@ -53,8 +53,8 @@ class SimLoop(asyncio.AbstractEventLoop):
     def create_future(self) -> asyncio.Future[Any]:
         return asyncio.Future(loop=self)
 
-    def create_task(self, coro: Any, *, name: str | None = None, context: Any = None) -> asyncio.Task[Any]:
-        task = asyncio.Task(coro, loop=self, name=name, context=context)
+    def create_task(self, coro: Any, *, eager_start: bool = False, **options: Any) -> asyncio.Task[Any]:
+        task = asyncio.Task(coro, loop=self, eager_start=eager_start and not self._dead, **options)
         task._log_destroy_pending = False  # type: ignore[attr-defined]  # a crash ends tasks without a word
         if self._dead:  # A coroutine that is being closed has started it.
             coro.close()

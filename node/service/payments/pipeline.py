@@ -292,7 +292,7 @@ class PaymentPipeline:
             call.fail(error)
 
     def _start(self, work: Coroutine[None, None, None], tasks: set[asyncio.Task[None]], at_once: bool = False) -> None:
-        task = asyncio.Task(work, loop=self._loop, eager_start=True) if at_once else self._loop.create_task(work)
+        task = self._loop.create_task(work, eager_start=at_once)
         tasks.add(task)  # The event loop keeps only weak references to tasks.
         task.add_done_callback(tasks.discard)
 

@@ -100,7 +100,7 @@ class OutgoingEngine:
     async def catch_up(self) -> None:
         """Bring the schedule up to date with the applied log, even if the caller gives up."""
         # It rarely waits, so an eager start saves turns of the event loop.
-        await shielded(asyncio.Task(self._follow(), loop=asyncio.get_running_loop(), eager_start=True))
+        await shielded(asyncio.create_task(self._follow(), eager_start=True))
 
     def forget(self) -> None:
         """Make the next `catch_up` build the schedule again."""
