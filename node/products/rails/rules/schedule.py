@@ -150,11 +150,13 @@ class OutgoingSchedule:
         """Plan the next query after a report, with exponential backoff.
 
         A requested query without an answer is repeated until the pause reaches its maximum. Otherwise one failed call
-        would hide the reversal of a payment that has ended. A report without a lease may be older than the request.
+        would hide the reversal of a payment that has ended.
         """
+        if entry.is_query_requested and not entry.is_leased:
+            return  # The report may be older than the request, so it neither answers nor postpones the query.
         has_new_callback = not entry.query_pause_ns  # It arrived during the lease.
         may_repeat = entry.query_pause_ns < QUERY_PAUSE_NS_MAX or now_ns < entry.query_until_ns
-        entry.is_query_requested &= has_new_callback or not entry.is_leased or (not is_answered and may_repeat)
+        entry.is_query_requested &= has_new_callback or (not is_answered and may_repeat)
         pause_ns, partner, progress = entry.query_pause_ns, entry.standing.payment.partner, entry.standing.progress
         if progress.state is OutgoingState.ACCEPTED and progress.provider_reference and not entry.is_query_requested:
             if self._early.pop((partner, progress.provider_reference), False):

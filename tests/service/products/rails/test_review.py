@@ -79,20 +79,18 @@ async def test_a_late_or_repeated_report_of_a_delivery_does_not_hide_its_reversa
     await exchange.report(1, pb.OUTCOME_SETTLED, is_unclaimed=is_unclaimed)
     await exchange.call("RequestQueries", queries=[{"partner": "alpha", "payment_id": raw(1), "denies_delivery": True}])
     await exchange.report(1, pb.OUTCOME_SETTLED)
-    await exchange.wait(2)
     assert await exchange.claim() == [(1, pb.ACTION_QUERY)]
     await exchange.report(1, pb.OUTCOME_SETTLED)
     await exchange.wait(3_600)
     assert await exchange.claim() == []
 
 
-async def test_a_late_report_does_not_hide_the_reversal_of_a_payment_that_is_rarely_queried(node):
+async def test_a_late_report_does_not_delay_the_reversal_of_a_payment_that_is_rarely_queried(node):
     exchange = await sent(node)
     for _ in range(12):
         await exchange.report(1, pb.OUTCOME_ACCEPTED)
     await exchange.call("RequestQueries", queries=[{"partner": "alpha", "payment_id": raw(1), "denies_delivery": True}])
     await exchange.report(1, pb.OUTCOME_SETTLED)
-    await exchange.wait(600)
     assert await exchange.claim() == [(1, pb.ACTION_QUERY)]
 
 
