@@ -15,6 +15,7 @@ from node.service.supervision import Jobs
 from node.storage.archive.catalog import ArchiveError
 from node.storage.books.documents import ArchivedDocument
 from tests.service.products.fraud_reports.hotline import TAKEOVER, Hotline
+from tests.service.products.fraud_reports.test_reserved import renew
 from tests.service.products.rails.exchange import FUNDS_MINOR
 from tests.service.products.rails.hub import AMOUNT_MINOR, Hub
 from tests.service.products.rails.test_incoming import allocate
@@ -133,4 +134,21 @@ async def test_fraud_report_secures_a_wallet_although_the_archive_lacks_an_earli
     await bank.send(bank.me, bank.mule, 6_000)
     assert (await bank.report(kind=TAKEOVER, since_s=600)).held_minor == 6_000
     assert is_blocked(bank.store, bank.me.account)
+    bank.close()
+
+
+async def test_freed_money_is_held_although_the_archive_lacks_an_earlier_report(tmp_path):
+    bank = Hotline(tmp_path)
+    await bank.send(bank.me, bank.mule, 5_000)
+    await bank.report()
+    await bank.judge("REJECTED")
+    archive(bank.node)
+    lose_archive(bank.store)
+    bank.new_people()
+    await bank.propose(receipt := await bank.send(bank.me, bank.mule, 6_000))
+    assert (await bank.report(kind=TAKEOVER, since_s=600)).held_minor == 0
+    await bank.decide(receipt, verdict="VERDICT_REFUSE")
+    await renew(bank)
+    assert bank.held(bank.mule) == [6_000]
+    assert bank.leader.view.cached(Jobs)["fraud-holds"].described().set_aside == ["report 1"]
     bank.close()

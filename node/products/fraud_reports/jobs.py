@@ -23,14 +23,15 @@ class HoldRenewals:
     def __init__(self, parts: NodeParts, consensus: Consensus) -> None:
         self._parts, self._view, self._store, self._consensus = parts, parts.view, parts.view.store, consensus
         self._version, self._watching = -1, list[FraudReport]()
+        self._attempt = self._view.cached(Jobs)[JOB].attempt
 
     async def poll(self) -> None:
         if not self._consensus.status().ready or not REGISTER.version(self._store, REGISTER_KEY):
             return
-        attempt = self._view.cached(Jobs)[JOB].attempt
         for number in await asyncio.to_thread(self._due):
             async with self._parts.shared(writing_lock):
-                transaction = await asyncio.to_thread(attempt, f"report {number}", cases.renewal, self._view, number)
+                item = f"report {number}"
+                transaction = await asyncio.to_thread(self._attempt, item, cases.renewal, self._view, number)
                 try:
                     if transaction is not None:
                         await transaction.commit(self._parts.admission)
@@ -40,6 +41,9 @@ class HoldRenewals:
     def _due(self) -> list[int]:
         store, now_ns = self._store, self._view.time_ns()
         if self._version != (version := store.kind_version(REPORT.name)):
-            self._version, self._watching = version, [one for one in cases.active_reports(store, now_ns) if one.watched]
+            numbers = cases.recent_numbers(store)
+            reports = [self._attempt(f"report {one}", REPORT.read_or_empty, store, one) for one in numbers]
+            self._watching = [one for one in reports if one is not None and one.watched]
+            self._version = version if all(reports) else -1  # A report in a missing archive file is read again later.
         current = (one for one in self._watching if now_ns < one.watch_end_ns)
         return [one.number for one in current if any(map(store.pending_end, one.watched))]

@@ -55,10 +55,15 @@ def made_by(store: LedgerStore, account: int) -> list[FraudReport]:
     return REPORT.read_each(store, REPORTER.read_or_empty(store, account).numbers)
 
 
+def recent_numbers(store: LedgerStore) -> range:
+    """Return the numbers of the oldest active report and of all later ones."""
+    register = REGISTER.read_or_empty(store, REGISTER_KEY)
+    return range(register.first_active, register.last + 1)
+
+
 def active_reports(store: LedgerStore, now_ns: int) -> Iterator[FraudReport]:
     """Yield the reports that are open or may hold money, oldest first."""
-    register = REGISTER.read_or_empty(store, REGISTER_KEY)
-    reports = (REPORT.read_or_empty(store, number) for number in range(register.first_active, register.last + 1))
+    reports = (REPORT.read_or_empty(store, number) for number in recent_numbers(store))
     return (
         one for one in reports if one.state == pb.REPORT_STATE_OPEN or now_ns < max(one.hold_end_ns, one.watch_end_ns)
     )
