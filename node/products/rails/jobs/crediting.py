@@ -29,7 +29,7 @@ from node.products.rails.rules.deposits import TrustDeposits
 from node.products.rails.rules.incoming_review import PAGE_MAX
 from node.products.rails.terms import RECEIVE_FROM_PARTNER, Partner, is_open
 from node.service.accounts.freezes import legal_refusals
-from node.service.accounts.status import SHUT, is_closed
+from node.service.accounts.status import SHUT
 from node.service.payments.history import reference_beginning
 from node.service.payments.order import OK, Order
 from node.service.payments.screening import BlockedParties
@@ -309,7 +309,7 @@ class IncomingPayments:
             review = replace(review, tried_minor=claimed_minor, is_open=True)
             if facts.is_from_statement and amendments.REJECTION not in review.claims:
                 review = replace(review, detail="credited from a statement, which may already have deducted this")
-            elif (source := incoming.source_of(self._store, facts)) and not is_closed(self._store, source):
+            elif incoming.can_return(self._store, facts):
                 recovered, transfers = incoming.recovering(self._view, facts, review)
                 legs = np.frombuffer(transfers, TRANSFER)
                 if transfers and not any(legal_refusals(self._store, legs, self._admission.unapplied_commands)):

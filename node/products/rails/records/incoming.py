@@ -29,6 +29,7 @@ from node.payments.plan import LEGS_MAX, Leg, derived_id, pack_chain
 from node.products.rails import terms
 from node.products.rails.terms import BUSINESS_KINDS
 from node.products.treasury.public import FloatLine
+from node.service.accounts.status import is_closed
 from node.service.payments import manual_debits
 from node.service.payments.history import id_of, payment_id_of
 from node.service.payments.holdings import sources_of
@@ -283,6 +284,11 @@ def source_of(store: LedgerStore, facts: Facts) -> int:
     """Return the account that the money came from."""
     name = "issuance" if facts.is_trust_deposit else terms.ACCOUNT_PREFIX + facts.partner
     return terms.system_account(store, facts.currency, name)
+
+
+def can_return(store: LedgerStore, facts: Facts) -> bool:
+    """Return whether the account that the money came from exists and is not closed, so that it can be paid."""
+    return bool(source := source_of(store, facts)) and not is_closed(store, source)
 
 
 def recovering(view: LedgerView, facts: Facts, review: Review) -> tuple[Review, bytes]:

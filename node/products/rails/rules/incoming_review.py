@@ -162,11 +162,12 @@ def _described_review(view: LedgerView, facts: Facts, review: Review) -> pb.Inco
     is_taken_back = is_credited and bool(review.claims)
     payment.review_reason = "taken_back" if is_taken_back else "unmatched" if review.is_open else "overdue"
     is_short = review.shortfall_minor(facts) > 0 and review.currency == facts.currency
+    can_return = is_credited and incoming.can_return(view.store, facts)
     possible = {
         pb.INCOMING_RESOLUTION_RELEASE: (facts.is_provisional or facts.refusal) and not facts.is_awaited,
         pb.INCOMING_RESOLUTION_CANCEL: payment.received.result == pb.INCOMING_RESULT_RESERVED,
-        pb.INCOMING_RESOLUTION_RECOVER: _is_debit(facts, review) or (is_credited and review.owed_minor(facts)),
-        pb.INCOMING_RESOLUTION_WRITE_OFF: is_credited and is_short,
+        pb.INCOMING_RESOLUTION_RECOVER: _is_debit(facts, review) or (can_return and review.owed_minor(facts)),
+        pb.INCOMING_RESOLUTION_WRITE_OFF: can_return and is_short,
         pb.INCOMING_RESOLUTION_CLOSE: review.is_open,
     }
     payment.resolutions.extend(one for one, is_possible in possible.items() if is_possible)

@@ -144,6 +144,11 @@ async def test_take_back_for_a_closed_account_is_left_to_staff_and_not_tried_aga
     result, before = await hub.amend(), hub.node.proposed
     await hub.poll()
     assert (hub.node.proposed, result, await hub.reviews()) == (before, CREDITED, [("taken_back", AMOUNT_MINOR)])
+    for name in ("RECOVER", "WRITE_OFF"):
+        with pytest.raises(AbortedError, match="this payment allows close"):
+            await hub.proposal(name)
+    await hub.settle("CLOSE")
+    assert await hub.reviews() == []
 
 
 async def test_job_recovers_a_take_back_that_a_failed_leader_has_recorded_without_its_money(hub):
