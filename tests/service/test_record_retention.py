@@ -14,7 +14,7 @@ from node.service.records.record_type import RETENTIONS
 from node.service.supervision import Jobs
 from node.storage.archive.catalog import ArchiveError
 from node.storage.books.documents import ArchivedDocument
-from tests.service.products.fraud_reports.hotline import TAKEOVER, Hotline
+from tests.service.products.fraud_reports.hotline import ANALYST, TAKEOVER, Hotline
 from tests.service.products.fraud_reports.test_reserved import renew
 from tests.service.products.rails.exchange import FUNDS_MINOR
 from tests.service.products.rails.hub import AMOUNT_MINOR, Hub
@@ -134,6 +134,7 @@ async def test_fraud_report_secures_a_wallet_although_the_archive_lacks_an_earli
     await bank.send(bank.me, bank.mule, 6_000)
     assert (await bank.report(kind=TAKEOVER, since_s=600)).held_minor == 6_000
     assert is_blocked(bank.store, bank.me.account)
+    assert [one.number for one in (await bank.call("ListFraudReports", ANALYST)).reports] == [2]
     bank.close()
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 
 from node.consensus.contract import Consensus
 from node.products.fraud_reports.rules import cases
@@ -23,6 +24,7 @@ class HoldRenewals:
     def __init__(self, parts: NodeParts, consensus: Consensus) -> None:
         self._parts, self._view, self._store, self._consensus = parts, parts.view, parts.view.store, consensus
         self._version, self._watching = -1, list[FraudReport]()
+        self._unread: Sequence[int] = ()  # Reports stay here while their archive file is missing.
         self._attempt = self._view.cached(Jobs)[JOB].attempt
 
     async def poll(self) -> None:
@@ -41,9 +43,9 @@ class HoldRenewals:
     def _due(self) -> list[int]:
         store, now_ns = self._store, self._view.time_ns()
         if self._version != (version := store.kind_version(REPORT.name)):
-            numbers = cases.recent_numbers(store)
-            reports = [self._attempt(f"report {one}", REPORT.read_or_empty, store, one) for one in numbers]
-            self._watching = [one for one in reports if one is not None and one.watched]
-            self._version = version if all(reports) else -1  # A report in a missing archive file is read again later.
+            self._version, self._watching, self._unread = version, [], cases.recent_numbers(store)
+        read = {one: self._attempt(f"report {one}", REPORT.read_or_empty, store, one) for one in self._unread}
+        self._unread = [number for number, one in read.items() if one is None]
+        self._watching += [one for one in read.values() if one is not None and one.watched]
         current = (one for one in self._watching if now_ns < one.watch_end_ns)
         return [one.number for one in current if any(map(store.pending_end, one.watched))]

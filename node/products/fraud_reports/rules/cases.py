@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import islice
 
 from kibubu.customers.v1.personal_data_pb2 import PersonalAccount
@@ -61,12 +62,9 @@ def recent_numbers(store: LedgerStore) -> range:
     return range(register.first_active, register.last + 1)
 
 
-def active_reports(store: LedgerStore, now_ns: int) -> Iterator[FraudReport]:
-    """Yield the reports that are open or may hold money, oldest first."""
-    reports = (REPORT.read_or_empty(store, number) for number in recent_numbers(store))
-    return (
-        one for one in reports if one.state == pb.REPORT_STATE_OPEN or now_ns < max(one.hold_end_ns, one.watch_end_ns)
-    )
+def _is_active(report: FraudReport, now_ns: int) -> bool:
+    """Return whether a report is open or may hold money."""
+    return report.state == pb.REPORT_STATE_OPEN or now_ns < max(report.hold_end_ns, report.watch_end_ns)
 
 
 def unreported(payments: Sequence[StoredPayment], earlier: Sequence[FraudReport]) -> list[StoredPayment]:
@@ -174,7 +172,8 @@ def is_retry(request_key: str, earlier: Sequence[str]) -> bool:
 def _write(store: LedgerStore, transaction: Transaction, report: FraudReport) -> None:
     number, before = report.number, transaction.read_or_empty(REGISTER, REGISTER_KEY)
     try:
-        first = next(active_reports(store, transaction.now_ns), report).number
+        recent = (REPORT.read_or_empty(store, one) for one in recent_numbers(store))
+        first = next((one.number for one in recent if _is_active(one, transaction.now_ns)), number)
     except ArchiveError:  # A victim's wallet must be secured even if somebody else's old report cannot be read.
         first = before.first_active
     register = ReportRegister(last=max(before.last, number), first_active=min(first, number), changed=number)
@@ -243,10 +242,17 @@ def listed_reports(view: LedgerView, request: pb.ListFraudReportsRequest) -> pb.
     elif request.all:
         numbers = range(REGISTER.read_or_empty(store, REGISTER_KEY).last, 0, -1)
     else:
-        active = active_reports(store, now_ns)
+        active = (one for one in _readable(store, recent_numbers(store)) if _is_active(one, now_ns))
         numbers = [one.number for one in sorted(active, key=lambda one: (one.hold_end_ns <= now_ns, one.hold_end_ns))]
     reports = [described_report(view, one) for one in REPORT.read_each(store, numbers[request.skip : end])]
     return pb.ListFraudReportsResponse(reports=reports, total=len(numbers))
+
+
+def _readable(store: LedgerStore, numbers: Sequence[int]) -> Iterator[FraudReport]:
+    """Yield these reports, except those whose archive file is missing. An open report is never archived."""
+    for number in numbers:
+        with suppress(ArchiveError):
+            yield REPORT.read_or_empty(store, number)
 
 
 def _unrecovered(view: LedgerView) -> Iterator[int]:
