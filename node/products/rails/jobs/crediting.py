@@ -309,7 +309,7 @@ class IncomingPayments:
             review = replace(review, tried_minor=claimed_minor, is_open=True)
             if facts.is_from_statement and amendments.REJECTION not in review.claims:
                 review = replace(review, detail="credited from a statement, which may already have deducted this")
-            elif incoming.can_return(self._store, facts):
+            elif incoming.has_source(self._store, facts):
                 recovered, transfers = incoming.recovering(self._view, facts, review)
                 legs = np.frombuffer(transfers, TRANSFER)
                 if transfers and not any(legal_refusals(self._store, legs, self._admission.unapplied_commands)):

@@ -286,8 +286,8 @@ def source_of(store: LedgerStore, facts: Facts) -> int:
     return terms.system_account(store, facts.currency, name)
 
 
-def can_return(store: LedgerStore, facts: Facts) -> bool:
-    """Return whether the account that the money came from exists and is not closed, so that it can be paid."""
+def has_source(store: LedgerStore, facts: Facts) -> bool:
+    """Return whether the account that the money came from exists and is not closed."""
     return bool(source := source_of(store, facts)) and not is_closed(store, source)
 
 

@@ -29,6 +29,7 @@ from node.products.rails.rules import amendments
 from node.products.rails.rules.review import checked_reason, is_outdated, to_propose
 from node.products.rails.terms import BUSINESS_KINDS
 from node.products.treasury.public import DEBIT, FloatLine, enter, near
+from node.service.accounts.status import is_closed
 from node.service.approvals.proposals import ProposalPolicy
 from node.service.approvals.summaries import Summary, account_text, money_text
 from node.service.payments.screening import BlockedParties
@@ -95,6 +96,8 @@ def allocating(view: LedgerView, request: pb.ProposeAllocationRequest, maker: st
     account = request.account_number or source_of(store, facts)
     if not 0 < account <= store.accounts_total or store.columns[account, Column.LEDGER] != ledger:
         raise InvalidRequestError(f"account_number: must be an account in {facts.currency}")
+    if is_closed(store, account):
+        raise InvalidRequestError(f"account_number: account {account} is closed")
     kind = view.parties.kind_of(account)
     is_partner = f"/{terms.ACCOUNT_PREFIX}" in view.parties.handle_of(account, "system")
     if request.account_number and not (kind == AccountKind.CUSTOMER or kind in BUSINESS_KINDS or is_partner):
@@ -162,9 +165,10 @@ def _described_review(view: LedgerView, facts: Facts, review: Review) -> pb.Inco
     is_taken_back = is_credited and bool(review.claims)
     payment.review_reason = "taken_back" if is_taken_back else "unmatched" if review.is_open else "overdue"
     is_short = review.shortfall_minor(facts) > 0 and review.currency == facts.currency
-    can_return = is_credited and incoming.can_return(view.store, facts)
+    has_source = incoming.has_source(view.store, facts)
+    can_return = is_credited and has_source
     possible = {
-        pb.INCOMING_RESOLUTION_RELEASE: (facts.is_provisional or facts.refusal) and not facts.is_awaited,
+        pb.INCOMING_RESOLUTION_RELEASE: has_source and (facts.is_provisional or facts.refusal) and not facts.is_awaited,
         pb.INCOMING_RESOLUTION_CANCEL: payment.received.result == pb.INCOMING_RESULT_RESERVED,
         pb.INCOMING_RESOLUTION_RECOVER: _is_debit(facts, review) or (can_return and review.owed_minor(facts)),
         pb.INCOMING_RESOLUTION_WRITE_OFF: can_return and is_short,
@@ -248,6 +252,10 @@ def _line_of(debit: Facts, review: Review) -> FloatLine:
 def _check_resolution(store: LedgerStore, proposed: raft_pb2.Proposed, now_ns: int) -> None:
     if is_outdated(store, proposed):
         raise InvalidRequestError("proposal_id: the payment has changed since; reject this proposal")
+    put = proposed.commands[0].put_document
+    moves_money = proposed.transfers or (len(proposed.commands) > 1 and REVIEW.decode(put.body).is_overdue)
+    if moves_money and not incoming.has_source(store, INCOMING.read_or_empty(store, int(put.key, 16))):
+        raise InvalidRequestError("proposal_id: the partner's account has been closed since; reject this proposal")
 
 
 def _summarise_resolution(store: LedgerStore, proposed: raft_pb2.Proposed) -> Summary:

@@ -151,6 +151,28 @@ async def test_take_back_for_a_closed_account_is_left_to_staff_and_not_tried_aga
     assert await hub.reviews() == []
 
 
+async def test_overdue_credit_from_a_closed_account_can_only_be_cancelled(hub):
+    await hub.receive(**PROVISIONAL)
+    await hub.poll(COMMIT_WAIT_NS)
+    release = await hub.proposal("RELEASE")
+    hub.node.set_flags(hub.accounts["hub"], AccountFlag.CLOSED)
+    with pytest.raises(AbortedError, match="has been closed since"):
+        await hub.approve(release)
+    with pytest.raises(AbortedError, match="this payment allows cancel"):
+        await hub.proposal("RELEASE")
+    await hub.settle("CANCEL")
+    assert (hub.available("otieno"), await hub.reviews()) == (FUNDS_MINOR, [])
+
+
+async def test_money_in_suspense_is_not_returned_to_a_closed_account(hub):
+    await hub.receive(payee="254700000999", may_refuse=False)
+    hub.node.fund(hub.accounts["hub"], AMOUNT_MINOR, hub.accounts["issuance"])
+    hub.node.set_flags(hub.accounts["hub"], AccountFlag.CLOSED)
+    (waiting,) = await hub.in_suspense()
+    with pytest.raises(AbortedError, match=r"account_number: account \d+ is closed"):
+        await allocate(hub, waiting)
+
+
 async def test_job_recovers_a_take_back_that_a_failed_leader_has_recorded_without_its_money(hub):
     await hub.receive()
     node, fees, otieno = hub.node, hub.accounts["fees"], hub.accounts["otieno"]
