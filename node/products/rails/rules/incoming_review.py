@@ -97,7 +97,8 @@ def allocating(view: LedgerView, request: pb.ProposeAllocationRequest, maker: st
     if not 0 < account <= store.accounts_total or store.columns[account, Column.LEDGER] != ledger:
         raise InvalidRequestError(f"account_number: must be an account in {facts.currency}")
     if is_closed(store, account):
-        raise InvalidRequestError(f"account_number: account {account} is closed")
+        named = f"account {account}" if request.account_number else "the partner's account"
+        raise InvalidRequestError(f"account_number: {named} is closed, so it cannot be paid")
     kind = view.parties.kind_of(account)
     is_partner = f"/{terms.ACCOUNT_PREFIX}" in view.parties.handle_of(account, "system")
     if request.account_number and not (kind == AccountKind.CUSTOMER or kind in BUSINESS_KINDS or is_partner):
@@ -165,11 +166,13 @@ def _described_review(view: LedgerView, facts: Facts, review: Review) -> pb.Inco
     is_taken_back = is_credited and bool(review.claims)
     payment.review_reason = "taken_back" if is_taken_back else "unmatched" if review.is_open else "overdue"
     is_short = review.shortfall_minor(facts) > 0 and review.currency == facts.currency
-    has_source = incoming.has_source(view.store, facts)
+    result, has_source = payment.received.result, incoming.has_source(view.store, facts)
     can_return = is_credited and has_source
+    # A missing account may yet be opened and pay the credit, but a closed one never will.
+    is_stuck = result == pb.INCOMING_RESULT_TRY_AGAIN and not has_source and source_of(view.store, facts)
     possible = {
         pb.INCOMING_RESOLUTION_RELEASE: has_source and (facts.is_provisional or facts.refusal) and not facts.is_awaited,
-        pb.INCOMING_RESOLUTION_CANCEL: payment.received.result == pb.INCOMING_RESULT_RESERVED,
+        pb.INCOMING_RESOLUTION_CANCEL: result == pb.INCOMING_RESULT_RESERVED or is_stuck,
         pb.INCOMING_RESOLUTION_RECOVER: _is_debit(facts, review) or (can_return and review.owed_minor(facts)),
         pb.INCOMING_RESOLUTION_WRITE_OFF: can_return and is_short,
         pb.INCOMING_RESOLUTION_CLOSE: review.is_open,

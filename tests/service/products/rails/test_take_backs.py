@@ -164,12 +164,24 @@ async def test_overdue_credit_from_a_closed_account_can_only_be_cancelled(hub):
     assert (hub.available("otieno"), await hub.reviews()) == (FUNDS_MINOR, [])
 
 
+async def test_released_credit_can_be_cancelled_only_once_its_source_is_closed(hub):
+    await hub.receive(**PROVISIONAL)
+    await hub.poll(COMMIT_WAIT_NS)
+    hub.node.set_flags(hub.accounts["hub"], AccountFlag.FROZEN)
+    await hub.settle("RELEASE")
+    with pytest.raises(AbortedError, match="this payment allows none"):
+        await hub.proposal("CANCEL")
+    hub.node.set_flags(hub.accounts["hub"], AccountFlag.CLOSED)
+    await hub.settle("CANCEL")
+    assert (hub.available("otieno"), await hub.reviews()) == (FUNDS_MINOR, [])
+
+
 async def test_money_in_suspense_is_not_returned_to_a_closed_account(hub):
     await hub.receive(payee="254700000999", may_refuse=False)
     hub.node.fund(hub.accounts["hub"], AMOUNT_MINOR, hub.accounts["issuance"])
     hub.node.set_flags(hub.accounts["hub"], AccountFlag.CLOSED)
     (waiting,) = await hub.in_suspense()
-    with pytest.raises(AbortedError, match=r"account_number: account \d+ is closed"):
+    with pytest.raises(AbortedError, match="the partner's account is closed"):
         await allocate(hub, waiting)
 
 
