@@ -41,7 +41,8 @@ class ServingLoop(uvloop.Loop):
                 # The usual error says that nobody is waiting. uvloop handles any other at its own next attempt.
                 with contextlib.suppress(OSError), listener.dup() as accepting:
                     for _ in range(ACCEPTS_IN_ITERATION_MAX - 1):
-                        starting.add(task := self.create_task(start(accepting.accept()[0])))
+                        # An eager start keeps the next connection that uvloop accepts from overtaking these.
+                        starting.add(task := self.create_task(start(accepting.accept()[0]), eager_start=True))
                         task.add_done_callback(starting.discard)
 
         async def start(connection: socket.socket) -> None:

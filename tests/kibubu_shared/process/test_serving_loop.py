@@ -70,3 +70,25 @@ def test_every_connection_of_a_burst_needs_tls(tmp_path, caplog):
 
     assert uvloop.run(serve(), loop_factory=ServingLoop) == [True, False] * 3
     assert not [one for one in caplog.records if one.name == "asyncio" and one.levelname == "ERROR"]
+
+
+def test_a_later_connection_does_not_overtake_a_burst():
+    """The servers close the oldest idle connection at their limit, so the order matters."""
+
+    async def accepted_ports(stack):
+        loop, clients, made = asyncio.get_running_loop(), [], asyncio.Queue()
+
+        class Recording(asyncio.Protocol):
+            def connection_made(self, transport):
+                if len(clients) == 5:  # The rest of the burst has just been accepted.
+                    clients.extend(waiting_clients(stack, server, 1))
+                made.put_nowait(transport.get_extra_info("peername")[1])
+                transport.close()
+
+        async with await loop.create_server(Recording, "127.0.0.1", 0) as server:
+            clients.extend(waiting_clients(stack, server, 5))
+            return [await made.get() for _ in range(6)], [one.getsockname()[1] for one in clients]
+
+    with ExitStack() as stack:
+        accepted, connected = uvloop.run(accepted_ports(stack), loop_factory=ServingLoop)
+    assert accepted == connected
