@@ -160,6 +160,11 @@ def _is_debit(facts: Facts, review: Review) -> bool:
     return facts.is_trust_deposit and facts.is_awaited and len(review.claims) == 1 and not review.doubts
 
 
+def _has_closed_source(store: LedgerStore, facts: Facts) -> bool:
+    """Return whether nothing can pay the credit. A missing account may yet be opened and pay it."""
+    return bool(source := source_of(store, facts)) and is_closed(store, source)
+
+
 def _described_review(view: LedgerView, facts: Facts, review: Review) -> pb.IncomingPayment:
     payment = described_payment(view, facts)
     payment.received.detail, is_credited = review.detail, bool(payment.payee_account)
@@ -168,8 +173,7 @@ def _described_review(view: LedgerView, facts: Facts, review: Review) -> pb.Inco
     is_short = review.shortfall_minor(facts) > 0 and review.currency == facts.currency
     result, has_source = payment.received.result, incoming.has_source(view.store, facts)
     can_return = is_credited and has_source
-    # A missing account may yet be opened and pay the credit, but a closed one never will.
-    is_stuck = result == pb.INCOMING_RESULT_TRY_AGAIN and not has_source and source_of(view.store, facts)
+    is_stuck = result == pb.INCOMING_RESULT_TRY_AGAIN and _has_closed_source(view.store, facts)
     possible = {
         pb.INCOMING_RESOLUTION_RELEASE: has_source and (facts.is_provisional or facts.refusal) and not facts.is_awaited,
         pb.INCOMING_RESOLUTION_CANCEL: result == pb.INCOMING_RESULT_RESERVED or is_stuck,
@@ -255,9 +259,12 @@ def _line_of(debit: Facts, review: Review) -> FloatLine:
 def _check_resolution(store: LedgerStore, proposed: raft_pb2.Proposed, now_ns: int) -> None:
     if is_outdated(store, proposed):
         raise InvalidRequestError("proposal_id: the payment has changed since; reject this proposal")
-    put = proposed.commands[0].put_document
-    moves_money = proposed.transfers or (len(proposed.commands) > 1 and REVIEW.decode(put.body).is_overdue)
-    if moves_money and not incoming.has_source(store, INCOMING.read_or_empty(store, int(put.key, 16))):
+    facts = INCOMING.read_or_empty(store, int(proposed.commands[0].put_document.key, 16))
+    changed = INCOMING.written_by(proposed.commands[-1])  # only by a release or a cancellation
+    is_cancelled = changed is not None and changed.refusal == incoming.CANCELLED
+    if is_cancelled and not facts.is_provisional and not _has_closed_source(store, facts):
+        raise InvalidRequestError("proposal_id: the partner's account has been replaced since; reject this proposal")
+    if (proposed.transfers or changed is not None) and not is_cancelled and not incoming.has_source(store, facts):
         raise InvalidRequestError("proposal_id: the partner's account has been closed since; reject this proposal")
 
 

@@ -176,6 +176,21 @@ async def test_released_credit_can_be_cancelled_only_once_its_source_is_closed(h
     assert (hub.available("otieno"), await hub.reviews()) == (FUNDS_MINOR, [])
 
 
+async def test_released_credit_is_not_cancelled_once_a_new_account_can_pay_it(hub):
+    await hub.receive(**PROVISIONAL)
+    await hub.poll(COMMIT_WAIT_NS)
+    hub.node.set_flags(hub.accounts["hub"], AccountFlag.FROZEN)
+    await hub.settle("RELEASE")
+    hub.node.set_flags(hub.accounts["hub"], AccountFlag.CLOSED)
+    cancel, handle = await hub.proposal("CANCEL"), {"key": "system", "value": "KES/partner-hub"}
+    hub.node.command(remove_handle={"account_number": hub.accounts["hub"], "handle": handle})
+    hub.node.account(*handle.values(), kind=AccountKind.LIQUIDITY, flags=0)
+    with pytest.raises(AbortedError, match="has been replaced"):
+        await hub.approve(cancel)
+    await hub.poll()
+    assert (hub.available("otieno"), await hub.reviews()) == (FUNDS_MINOR + AMOUNT_MINOR, [])
+
+
 async def test_money_in_suspense_is_not_returned_to_a_closed_account(hub):
     await hub.receive(payee="254700000999", may_refuse=False)
     hub.node.fund(hub.accounts["hub"], AMOUNT_MINOR, hub.accounts["issuance"])
