@@ -19,7 +19,7 @@ from ussd_edge.menu import journeys
 from ussd_edge.menu.payment_texts import shown_reference
 from ussd_edge.menu.texts import N_
 from ussd_edge.sms.formatting import SmsFormatter, joined, readable
-from ussd_edge.sms.sentences import NOTIFIED_REFUSALS
+from ussd_edge.sms.sentences import of_refusal
 
 _ASKS = N_("{name} asks you to pay {amount}. Pay only what you have ordered.")
 _ASKS_FOR = N_("{name} asks you to pay {amount} for {reference}. Not yours? Do not pay.")
@@ -214,7 +214,7 @@ def of_standing_order(event: standing_orders_pb2.StandingOrderEvent, writer: Sms
     fields = {"number": number, "amount": amount, "name": name, "date": f"{date.day}/{date.month}/{date:%y}"}
     to_resume = writer.dial(N_("Dial {code}."), journeys.RESUME_ORDER, number)
     if event.occasion == standing_orders_pb2.OCCASION_NOT_PAID:
-        if event.status_name in NOTIFIED_REFUSALS:  # The payment's own SMS reports these.
+        if of_refusal(terms.kind, event.status_name):  # The payment's own SMS reports it.
             return ""
         reason = _REASONS.get(event.status_name)
         advice = writer.say(reason) if reason else writer.where_to_get_help

@@ -242,11 +242,16 @@ def _unless_done(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | None]:
         return SHOW_ID, CHECK_ID, None
     if details.state in (feed_pb2.PAYMENT_STATE_CANCELLED, feed_pb2.PAYMENT_STATE_EXPIRED):
         return _when_cancelled(details)
-    if details.state == feed_pb2.PAYMENT_STATE_DECIDED or details.payment.kind in _NO_SMS_IF_REFUSED:
+    if details.state == feed_pb2.PAYMENT_STATE_DECIDED:
         return "", "", None
-    if int(details.payment.kind) in OF_SAVINGS and details.outcome.status_name != "refused_by_fraud_check":
-        return "", "", None  # the money stays with the customer either way
-    return NOTIFIED_REFUSALS.get(details.outcome.status_name, ""), "", None
+    return of_refusal(details.payment.kind, details.outcome.status_name), "", None
+
+
+def of_refusal(kind: int, status_name: str) -> str:
+    """Return the sentence that tells the payer of a refused payment, or "" if no SMS is sent."""
+    if kind in OF_SAVINGS and status_name != "refused_by_fraud_check":
+        return ""  # the money stays with the customer either way
+    return "" if kind in _NO_SMS_IF_REFUSED else NOTIFIED_REFUSALS.get(status_name, "")
 
 
 def _while_reserved(details: feed_pb2.PaymentEvent) -> tuple[str, str, int | None]:

@@ -472,6 +472,20 @@ async def test_an_order_pays_into_the_customers_own_savings(customer: Customer, 
 
 
 @pytest.mark.parametrize(
+    ("changes", "words"), [({}, "insufficient balance"), ({"kind": SAVE.kind, "payee": ""}, "my savings was NOT paid")]
+)
+async def test_a_refused_instalment_gets_one_sms(customer: Customer, shop: Shop, changes: dict, words: str) -> None:
+    offer(shop.node)
+    shop.town.commands([opening(shop.store, customer.account, AccountKind.SAVINGS, "Savings")])
+    await customer.create(**changes)
+    shop.town.fund([(customer.account, -shop.town.available(customer.account))], KES)
+    customer.new_texts()
+    await customer.next_day()
+    (text,) = customer.new_texts()
+    assert words in text
+
+
+@pytest.mark.parametrize(
     ("days_later", "status"), [(-30, "refused_by_fraud_check"), (6, "refused_by_fraud_check"), (8, "ok")]
 )
 async def test_an_order_does_not_avoid_a_proof_that_was_left_unanswered(
