@@ -146,7 +146,7 @@ class Payee:
         is_direct = request.source == self._link.settings.partner_fsp_id  # Then our answer is itself the commit.
         incoming.is_provisional = self._reserve == "always" or (self._reserve == "switch" and not is_direct)
         received = await self._record(incoming)
-        if received.result == pb.INCOMING_RESULT_RESERVED and not received.is_repeat:
+        if received.result == pb.INCOMING_RESULT_RESERVED:  # also for a repeat, as the first response may be lost
             for wait_s in COMMIT_WAITS_S:
                 asyncio.get_running_loop().call_later(wait_s, self._start_asking, transfer.transfer_id)
         answer: Message
@@ -198,6 +198,8 @@ class Payee:
                 problem = received.detail or problem
                 if received.result in (pb.INCOMING_RESULT_DIFFERS, pb.INCOMING_RESULT_INVALID):
                     received = await self._books.get_received(incoming.reference)
+                else:  # A credit that staff booked from a statement has no digest.
+                    received.digest = received.digest or incoming.digest
                 if received.result in (*_ACCEPTED, pb.INCOMING_RESULT_REFUSED):
                     return received
                 if received.result != pb.INCOMING_RESULT_TRY_AGAIN:
@@ -241,7 +243,8 @@ class Payee:
 
 
 def _fulfilled(received: pb.Received) -> TransferResult:
-    fulfilment = messages.fulfilment_of(received.digest[: messages.SEAL_BYTES])
+    seal = received.digest[: messages.SEAL_BYTES]  # unknown if staff booked the credit from a statement
+    fulfilment = messages.fulfilment_of(seal) if any(seal) else None
     is_reserved = received.result == pb.INCOMING_RESULT_RESERVED
     return TransferResult(
         "RESERVED" if is_reserved else "COMMITTED", fulfilment, messages.time_text(received.receive_time_ns)
@@ -261,7 +264,10 @@ def routes_of(link: Link, payee: Payee) -> list[web.RouteDef]:
         """Acknowledge a final result only when the leader has it, so that a crash cannot lose it."""
         if (request.method == "PUT" and link.deliver(callback, request)) or RELAYED in request.headers:
             return
-        state = result.transfer_state if (result := callback.result(TransferResult)) else str(callback.error)
+        if callback.path.endswith("/error"):
+            state = str(callback.required(Error).error_information)
+        else:
+            state = callback.required(TransferResult).transfer_state
         if state == "COMMITTED" or result_of(callback, "").outcome == pb.OUTCOME_FAILED:
             transfer_id = request.match_info["id"]
             task = link.start(

@@ -5,6 +5,8 @@ from __future__ import annotations
 import dataclasses
 import json
 import uuid
+from contextlib import closing
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -33,11 +35,13 @@ from connectors.fspiop.messages import (
 from connectors.provider_http import Request
 from connectors.simulator.wallets import ABROAD, HOME, KIBUBU, SWITCH
 from kibubu_client.errors import UnknownOutcomeError
+from kibubu_shared.admin.reconciliation.statement import read_statement
 from node.ledger.columns import AccountFlag
 from node.service.payments.screening import number_marks
 from tests.connectors.fspiop.keys import key_of
 from tests.connectors.fspiop.rig import CUSTOMER, PLAN, Scheme
 from tests.service.products.rails.exchange import FUNDS_MINOR
+from tests.service.products.rails.finance import Finance
 from tests.service.products.rails.test_blocks import block
 
 ID = "3f2b8c1e-5d47-4a96-8e0b-6c1d9a7f2e45"
@@ -268,12 +272,43 @@ async def test_a_reserved_transfer_ends_on_the_switchs_patch(scheme: Scheme, sta
     assert not await scheme.exchange.reviews()
 
 
-async def test_a_switch_that_sends_no_patch_is_asked(scheme: Scheme, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("lost", ["", "response"])
+async def test_a_switch_that_sends_no_patch_is_asked(
+    scheme: Scheme, monkeypatch: pytest.MonkeyPatch, lost: str
+) -> None:
     await with_defaults(scheme)
     monkeypatch.setattr(payee, "COMMIT_WAITS_S", (0,))
     await scheme.wallets.books.receive(pb.Incoming(reference=ID, expire_time_ns=2**62))
-    await transfer(scheme, await quoted(scheme))
+    message, scheme.lose = await quoted(scheme), lost
+    await transfer(scheme, message)
     assert gained(scheme) == 10_050
+
+
+async def test_an_unreadable_result_is_not_acknowledged(scheme: Scheme) -> None:
+    await transfer(scheme, await quoted(scheme))
+    for method, path in (("PATCH", PATH), ("PUT", PATH), ("PUT", f"{PATH}/error")):
+        request = scheme.wallets.links[SWITCH].request(method, path, KIBUBU, TransferResult("ABORTED", fulfilment=""))
+        answer = await scheme.post(request)
+        assert (answer.status, error_in(answer).error_code) == (400, Code.MALFORMED)
+    assert gained(scheme) == 10_050
+
+
+async def test_a_credit_that_staff_booked_after_a_restore_is_confirmed(scheme: Scheme, tmp_path: Path) -> None:
+    with closing(Finance(tmp_path / "restored")) as hub:
+        scheme.exchange, backup, before_minor = hub, hub.backup(), hub.available("otieno")
+        first = (await transfer(scheme, message := await quoted(scheme))).result(TransferResult)
+        hub.restore(backup)
+        lines = f"date,transferId,amount,transferState,direction\n{hub.today},{ID},100.50,COMMITTED,in"
+        found = await hub.reconcile(read_statement(lines.encode(), "switch.csv", "KES"))
+        await hub.settle(found, account_number=hub.accounts["otieno"])
+        hub.resume()
+        answers = [
+            one.result(TransferResult) for one in (await transfer(scheme, message), await scheme.ask("GET", PATH))
+        ]
+        assert [(one.transfer_state, one.fulfilment) for one in answers] == [
+            ("COMMITTED", first.fulfilment), ("COMMITTED", None),
+        ]  # fmt: skip
+        assert hub.available("otieno") == before_minor + 10_050
 
 
 async def test_version_2_with_a_ulid_is_answered_in_version_2(scheme: Scheme) -> None:
