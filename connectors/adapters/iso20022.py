@@ -222,18 +222,21 @@ class Iso20022(Adapter):
         return await self._leader.get_received(reference, reading.identifiers_of(original))
 
     async def _credit_transfers(self, document: Document) -> bytes:
-        async def credit(transfer: reading.CreditTransfer) -> Status:
+        async def credit(number: int, transfer: reading.CreditTransfer) -> Status:
             original, agent_ids, incoming = transfer
-            if not incoming.reference:
-                return Status(original, "RJCT", "CH21")
+            is_for_another = bool(agent_ids) and agent_ids.isdisjoint(self._own_ids)
             if not incoming.amount_minor:
                 return Status(original, "RJCT", "AM12")
-            if agent_ids and agent_ids.isdisjoint(self._own_ids):
-                return Status(original, "RJCT", "AGNT")
+            if is_for_another or not incoming.reference:
+                if self._table.may_reject or not (incoming.reference or original.message_id):
+                    return Status(original, "RJCT", "AGNT" if incoming.reference else "CH21")
+                incoming.reference = incoming.reference or f"{original.message_id}/{number}"
+                incoming.payee = f"unverified {incoming.payee}"  # This names no customer, so it goes to suspense.
             incoming.may_refuse, incoming.is_provisional = self._table.may_reject, bool(self._table.provisional_status)
             return self._status_of(original, await self._leader.receive(incoming))
 
-        return self._writer.status_report(await _all(map(credit, reading.read_transfers(document))), _now())
+        transfers = enumerate(reading.read_transfers(document), 1)
+        return self._writer.status_report(await _all(credit(*one) for one in transfers), _now())
 
     async def _answer_status_requests(self, document: Document) -> bytes:
         async def status(original: Original) -> Status:

@@ -19,19 +19,20 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from kibubu.staff.v1 import staff_pb2
 
 from connectors.iso20022.documents import Document, MessageError, money_at, text_at
-from connectors.iso20022.writing import Holder, Original, Status, original_of
+from connectors.iso20022.writing import ABSENT, Holder, Original, Status, original_of
 from kibubu_client import bank_references
 from kibubu_client.bank_references import CHEQUE, REVERSAL, kind_of_line, normalise, terms_of_entry
 from kibubu_client.currencies import CURRENCIES
 
 ENTRIES_MAX = 1_000  # transactions in one message
 ENQUIRIES_MAX = 20
+REASONS_MAX = 100  # for one status
 _ID_LENGTH_MAX = 36
 _PAYMENT_ID = re.compile(r"[0-9a-fA-F]{32}")
-ABSENT = ("", "NOTPROVIDED", "NONREF")
 
 _TEXT_LENGTH_MAX, _REFERENCE_LENGTH_MAX = 140, 35
 _DOUBTS = {"": staff_pb2.DOUBT_UNSPECIFIED, CHEQUE: staff_pb2.DOUBT_CHEQUE, REVERSAL: staff_pb2.DOUBT_REVERSAL}
+_NO_GROUP = Original()
 _ZERO = re.compile(r"0+(\.0*)?")
 
 
@@ -80,27 +81,35 @@ def identifiers_of(original: Original) -> dict[str, str]:
 
 def reference_of(original: Original) -> str:
     """Return what identifies an incoming transfer, or "". The end-to-end ID will not do, because payers choose it."""
-    return next((one for one in (original.transaction_id, original.uetr) if one not in ABSENT), "")
+    return _first_given(original.transaction_id, original.uetr)
+
+
+def _first_given(*ids: str) -> str:
+    return next((one for one in ids if one not in ABSENT), "")
 
 
 def read_statuses(document: Document) -> list[Status]:
     """Read a pacs.002. A transaction without a status has that of its group."""
-    groups = _entries(document.message, "OrgnlGrpInfAndSts")
-    group = groups[0] if len(groups) == 1 else Element("none")
-    statuses = [
-        Status(
-            _original(one, group), text_at(one, "TxSts") or text_at(group, "GrpSts"), _reason(one) or _reason(group),
-            text_at(one, "AcctSvcrRef", "ClrSysRef"),
-        )
-        for one in _entries(document.message, "TxInfAndSts")
-    ]  # fmt: skip
-    return statuses or [Status(_original(one, one), text_at(one, "GrpSts"), _reason(one)) for one in groups]
+    groups = [
+        Status(_original(one), text_at(one, "GrpSts"), _reason(one))
+        for one in _entries(document.message, "OrgnlGrpInfAndSts")
+    ]
+    ids = [one.original.message_id for one in groups]  # Two senders may have used the same one.
+    by_message = {name: one for name, one in zip(ids, groups, strict=True) if name and ids.count(name) == 1}
+    default, statuses = groups[0] if len(groups) == 1 else Status(_NO_GROUP, ""), []
+    for one in _entries(document.message, "TxInfAndSts"):
+        group, reason = by_message.get(_id(one, "OrgnlGrpInf/OrgnlMsgId"), default), _reason(one)
+        if group.code == "RJCT" or not reason:  # The group's reason may be that the whole message is a duplicate.
+            reason = " ".join(dict.fromkeys(f"{reason} {group.reason}".split()))
+        code, reference = text_at(one, "TxSts") or group.code, text_at(one, "AcctSvcrRef", "ClrSysRef")
+        statuses.append(Status(_original(one, group.original), code, reason, reference))
+    return statuses or groups
 
 
 def read_status_requests(document: Document) -> list[Original]:
     """Read a pacs.028."""
     groups = document.message.findall("OrgnlGrpInf")
-    group = groups[0] if len(groups) == 1 else Element("none")
+    group = _original(groups[0]) if len(groups) == 1 else _NO_GROUP
     return [_original(one, group) for one in _entries(document.message, "TxInf", is_required=True)]
 
 
@@ -124,14 +133,14 @@ def read_transfers(document: Document) -> list[CreditTransfer]:
 def read_returns(document: Document) -> list[Return]:
     """Read a pacs.004."""
     message, returns = document.message, []
-    group = next(iter(message.findall("OrgnlGrpInf")), Element("none"))
+    group = _original(message)
     for number, one in enumerate(_counted(message, "TxInf"), 1):
         original, (amount_minor, currency) = _original(one, group), money_at(one, "RtrdIntrBkSttlmAmt")
         if not amount_minor:
             raise MessageError(f"TxInf {number}, RtrdIntrBkSttlmAmt: must be a positive amount in a known currency")
-        if not (return_id := _id(one, "RtrId")) and not _id(message, "GrpHdr/MsgId"):
+        if not (return_id := _first_given(_id(one, "RtrId"))) and not _id(message, "GrpHdr/MsgId"):
             raise MessageError(f"TxInf {number}: must have a RtrId")
-        named = original.end_to_end_id or original.transaction_id
+        named = _first_given(original.end_to_end_id, original.transaction_id, original.uetr, original.message_id)
         incoming = pb.Incoming(
             reference=f"return {return_id or _id(message, 'GrpHdr/MsgId') + f'/{number}'} of {named}".strip(),
             amount_minor=amount_minor, currency=currency, payer_name=f"Return of {named}",
@@ -143,14 +152,14 @@ def read_returns(document: Document) -> list[Return]:
 def read_reversals(document: Document) -> list[pb.Amendment]:
     """Read a pacs.007. A reversal that names no transfer, such as that of a whole group, goes to staff."""
     message, reversals = document.message, []
-    group = next(iter(message.findall("OrgnlGrpInf")), Element("none"))
+    group = _original(message)
     is_group = message.find("TxInf") is None
     path = "GrpHdr/TtlRvsdIntrBkSttlmAmt" if is_group else "RvsdIntrBkSttlmAmt"
     for number, one in enumerate([message] if is_group else _counted(message, "TxInf"), 1):
         original, (amount_minor, currency) = _original(one, group), money_at(one, path)
         if not amount_minor:
             raise MessageError(f"TxInf {number}, {path}: must be a positive amount in a known currency")
-        own_id = _id(one, "RvslId") or f"{_id(message, 'GrpHdr/MsgId')}/{number}"
+        own_id = _first_given(_id(one, "RvslId"), f"{_id(message, 'GrpHdr/MsgId')}/{number}")
         reversal = pb.Amendment(
             reference=(original.is_transfer and reference_of(original)) or f"reversal {own_id}", amendment_id=own_id,
             identifiers=identifiers_of(original), amount_minor=amount_minor, currency=currency,
@@ -202,10 +211,11 @@ def _id(element: Element, *paths: str) -> str:
     return text
 
 
-def _original(entry: Element, group: Element) -> Original:
+def _original(entry: Element, group: Original = _NO_GROUP) -> Original:
+    """Return the identifiers in a transaction's or a group's entry."""
     return Original(
-        _id(entry, "OrgnlGrpInf/OrgnlMsgId") or _id(group, "OrgnlMsgId"),
-        _id(entry, "OrgnlGrpInf/OrgnlMsgNmId") or _id(group, "OrgnlMsgNmId"),
+        _id(entry, "OrgnlGrpInf/OrgnlMsgId", "OrgnlMsgId") or group.message_id,
+        _id(entry, "OrgnlGrpInf/OrgnlMsgNmId", "OrgnlMsgNmId") or group.version,
         _id(entry, "OrgnlEndToEndId"), _id(entry, "OrgnlTxId"), _id(entry, "OrgnlUETR"),
         _sender_ids(entry, "OrgnlTxRef/DbtrAgt"),
     )  # fmt: skip
@@ -222,7 +232,8 @@ def _sender_ids(entry: Element, path: str) -> tuple[tuple[str, str], ...]:
 
 def _reason(element: Element) -> str:
     """Return all reason codes, separated by blanks."""
-    return " ".join(filter(None, (text_at(one, "Rsn/Cd", "Rsn/Prtry") for one in element.findall("StsRsnInf"))))
+    codes = (text_at(one, "Rsn/Cd", "Rsn/Prtry") for one in _entries(element, "StsRsnInf", REASONS_MAX))
+    return " ".join(code[:_ID_LENGTH_MAX] for code in codes if code)
 
 
 def _account(transaction: Element, name: str) -> str:

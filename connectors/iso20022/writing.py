@@ -18,6 +18,7 @@ from connectors.provider_http import NotSentError
 from kibubu_client.country_clock import clock_of
 
 TRANSFER = "pacs.008.001.08"
+ABSENT = ("", "NOTPROVIDED", "NONREF")  # how senders fill an identifier that they lack
 _BIC = re.compile(r"[A-Z0-9]{4}[A-Z]{2}[A-Z0-9]{2}([A-Z0-9]{3})?")
 _IBAN = re.compile(r"[A-Z]{2}[0-9]{2}[A-Z0-9]{11,30}")
 _UETR = re.compile(r"[a-f0-9]{8}-[a-f0-9]{4}-4[a-f0-9]{3}-[89ab][a-f0-9]{3}-[a-f0-9]{12}")
@@ -37,7 +38,7 @@ class Original(NamedTuple):
     @property
     def is_transfer(self) -> bool:
         """False if the message is about something else, such as our status request."""
-        return not self.version or self.version.startswith("pacs.008")
+        return self.version in ABSENT or self.version.lower().startswith("pacs.008")
 
 
 class Status(NamedTuple):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from datetime import UTC, datetime
 
 import pytest
@@ -18,7 +19,7 @@ from connectors.simulator.bank import BANK, BANK_ID, HOLDER, KIBUBU_ID, TRUST_AC
 from connectors.simulator.network import Reply, Scenario
 from node.ledger import ruleset
 from tests.connectors.rig import LOOPBACK, Rig
-from tests.connectors.test_iso20022 import detail, entry, notification, reversal_of
+from tests.connectors.test_iso20022 import detail, entry, group_status, notification, report_of, reversal_of
 from tests.service.one_node import raw
 from tests.service.products.rails.exchange import FUNDS_MINOR, PRICE_MINOR
 
@@ -128,11 +129,13 @@ async def test_a_transfer_that_cannot_be_credited_is_rejected(rig: Rig, old: str
     assert rig.balance_minor("bank") == 0
 
 
-async def test_without_the_right_to_reject_the_money_goes_to_suspense(rig: Rig) -> None:
+@pytest.mark.parametrize(("old", "new"), [(OTIENO, "0712999999"), (KIBUBU_ID, "OTHER"), (r"<(TxId|UETR)>.*?</\1>", "")])
+async def test_without_the_right_to_reject_the_money_goes_to_suspense(rig: Rig, old: str, new: str) -> None:
     rig.bank_settings = {"may_reject": False}
     await rig.restart()
-    assert await status_of(rig, bank.transfer(raw(7), "0712999999", 500, "KES")) == "ACWP"
-    assert rig.balance_minor("suspense") == 500
+    message = re.sub(old.encode(), new.encode(), bank.transfer(raw(7), OTIENO, 500, "KES"))
+    assert [await status_of(rig, message) for _ in range(2)] == ["ACWP"] * 2
+    assert (rig.balance_minor("suspense"), rig.balance_minor("otieno")) == (500, FUNDS_MINOR)
 
 
 async def test_deposits_issue_float_once_and_only_on_the_trust_account(rig: Rig) -> None:
@@ -167,6 +170,55 @@ async def test_a_reversal_is_taken_back_and_doubtful_credits_wait_in_suspense(ri
     for _ in range(2):
         assert (await rig.post_as_bank(notification(reversal, *doubtful))).status == 204
     assert (rig.balance_minor("till"), rig.balance_minor("suspense")) == (0, 1_300)
+
+
+async def test_a_credit_that_undoes_a_reversal_waits_in_suspense_once(rig: Rig) -> None:
+    deposit = entry("D1", "5", detail("5", "123456"))
+    undone = deposit.replace("<Sts>", "<RvslInd>true</RvslInd><Sts>")
+    for one in [deposit, undone.replace("CRDT", "DBIT"), undone] * 2:
+        assert (await rig.post_as_bank(notification(one))).status == 204
+    assert (rig.balance_minor("till"), rig.balance_minor("suspense")) == (0, 500)
+
+
+def with_texts(message: bytes, **texts: str) -> bytes:
+    for name, text in texts.items():
+        message, count = re.subn(f"<{name}>.*?<".encode(), f"<{name}>{text}<".encode(), message)
+        assert count, name
+    return message
+
+
+@pytest.mark.parametrize(
+    ("paid", "texts"), [((1, 2), {"RtrId": "1", "OrgnlEndToEndId": "NOTPROVIDED"}), ((1, 1), {"RtrId": "NOTPROVIDED"})]
+)
+async def test_returns_that_lack_an_identifier_are_told_apart(rig: Rig, paid: tuple, texts: dict) -> None:
+    for number, payment in [*enumerate(paid)] * 2:
+        await rig.post_as_bank(with_texts(bank.returned(raw(payment).hex(), "KES 20"), MsgId=f"M{number}", **texts))
+    assert rig.balance_minor("suspense") == 4_000
+
+
+async def test_reversals_that_lack_an_identifier_are_told_apart(rig: Rig) -> None:
+    await rig.post_as_bank(bank.transfer(raw(7), OTIENO, 500, "KES"))
+    for message_id in "ABAB":
+        await rig.post_as_bank(with_texts(reversal_of(raw(7).hex(), "KES 2"), MsgId=message_id, RvslId="NOTPROVIDED"))
+    assert rig.balance_minor("otieno") == FUNDS_MINOR + 100
+
+
+@pytest.mark.parametrize(("own", "others"), [("", ""), ("NARR", ""), ("", group_status("other", "ACSC"))])
+async def test_a_group_that_is_rejected_as_a_duplicate_moves_no_money(rig: Rig, own: str, others: str) -> None:
+    await rig.buy(BANK, 1)
+    await rig.work()
+    await rig.post_as_bank(bank.transfer(raw(7), OTIENO, 500, "KES"))
+    for key in (raw(1).hex(), raw(7).hex()):
+        answer = await rig.post_as_bank(report_of(group_status(key, "RJCT", "DU01") + others, key, own))
+        assert answer.status == 204
+    assert (await rig.state(1), rig.balance_minor("otieno")) == (pb.STATE_ACCEPTED, FUNDS_MINOR + 500)
+
+
+@pytest.mark.parametrize("version", ["PACS.008.001.08", "NOTPROVIDED"])
+async def test_a_rejection_need_not_spell_the_original_messages_name(rig: Rig, version: str) -> None:
+    await rig.post_as_bank(bank.transfer(raw(7), OTIENO, 500, "KES"))
+    await post_status(rig, original_of(raw(7))._replace(version=version), "RJCT", "AB05")
+    assert rig.balance_minor("otieno") == FUNDS_MINOR
 
 
 async def post_status(rig: Rig, original: Original, code: str, reason: str = "") -> int:

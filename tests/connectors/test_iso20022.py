@@ -52,6 +52,26 @@ def notification(*entries: str, account: str = TRUST_ACCOUNT) -> bytes:
     ).encode()
 
 
+def _reasons(codes: str) -> str:
+    return "".join(f"<StsRsnInf><Rsn><Cd>{one}</Cd></Rsn></StsRsnInf>" for one in codes.split())
+
+
+def _named(message_id: str) -> str:
+    return f"<OrgnlMsgId>{message_id}</OrgnlMsgId><OrgnlMsgNmId>pacs.008.001.08</OrgnlMsgNmId>"
+
+
+def group_status(message_id: str, code: str, reasons: str = "") -> str:
+    return f"<OrgnlGrpInfAndSts>{_named(message_id)}<GrpSts>{code}</GrpSts>{_reasons(reasons)}</OrgnlGrpInfAndSts>"
+
+
+def report_of(groups: str, key: str, reasons: str) -> bytes:
+    """Return a pacs.002 with these groups, which rejects the transfer whose IDs are `key`."""
+    return f"""<Document xmlns="urn:iso:std:iso:20022:tech:xsd:pacs.002.001.10"><FIToFIPmtStsRpt>
+        <GrpHdr><MsgId>M</MsgId><CreDtTm>2027-01-01T00:00:00Z</CreDtTm></GrpHdr>{groups}
+        <TxInfAndSts><OrgnlGrpInf>{_named(key)}</OrgnlGrpInf><OrgnlTxId>{key}</OrgnlTxId><TxSts>RJCT</TxSts>
+        {_reasons(reasons)}</TxInfAndSts></FIToFIPmtStsRpt></Document>""".encode()
+
+
 def reversal_of(key: str, amount: str) -> bytes:
     """A pacs.007 has the shape of a pacs.004."""
     returned = bank.returned(key, amount).replace(b"pacs.004", b"pacs.007").replace(b"PmtRtr", b"FIToFIPmtRvsl")
@@ -291,6 +311,24 @@ def test_a_document_is_read_in_a_deep_envelope_and_a_national_namespace(namespac
         "pacs.008",
         [5_000],
     )
+
+
+@pytest.mark.parametrize(
+    ("groups", "reason"),
+    [
+        (group_status("A", "RJCT", "DU01 AC01"), "AC01 DU01"), (group_status("A", "PART", "AM05"), "AC01"),
+        (group_status("A", "PART") + group_status("B", "RJCT", "DU01"), "AC01"),
+        (group_status("A", "PART") + group_status("A", "RJCT", "DU01"), "AC01"),
+    ],
+)  # fmt: skip
+def test_a_transaction_with_a_reason_gets_only_that_of_its_own_rejected_group(groups: str, reason: str) -> None:
+    (status,) = reading.read_statuses(parse(report_of(groups, "A", "AC01")))
+    assert status.reason == reason
+
+
+def test_too_many_reasons_are_refused() -> None:
+    with pytest.raises(MessageError, match="StsRsnInf: must occur 0 to 100 times"):
+        reading.read_statuses(parse(report_of("", "A", "AC01 " * (reading.REASONS_MAX + 1))))
 
 
 def test_too_many_entries_are_refused() -> None:
