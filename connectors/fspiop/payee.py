@@ -28,13 +28,12 @@ from msgspec.structs import replace
 from connectors.fspiop import messages
 from connectors.fspiop.link import RELAYED, TASKS_MAX, Inbound, Link, refusal
 from connectors.fspiop.messages import Code, Error, Message, Money, PartyId, QuoteRequest, Transfer, TransferResult
-from connectors.fspiop.payer import result_of
+from connectors.fspiop.payer import LEDGER_PAUSES_S, result_of
 from connectors.provider_http import ProviderError
 from kibubu_client.errors import KibubuError
 
 QUOTE_NS = 300 * 10**9  # how long a quote is valid
 CALLBACK_NS = 5 * 10**9  # A transfer is credited only if its result has this long to reach the partner.
-LEDGER_PAUSES_S = (0.2, 0.5, 1.0, 2.0, 4.0, 8.0)  # before each further attempt to get the ledger's result
 COMMIT_WAITS_S = (20.0, 100.0)  # after RESERVED, when to ask for a result that has not come
 _DIGEST_BYTES = 32
 _NO_SEAL = bytes(messages.SEAL_BYTES)

@@ -26,18 +26,18 @@ from kibubu_client.errors import KibubuError
 EXPIRY_NS = 45 * 10**9  # after the leader has committed the intent to send
 TIME_LEFT_NS_MIN = 10 * 10**9  # A transfer that would expire sooner is not sent.
 NOT_FOUND_MARGIN_NS = 30 * 10**9  # after the expiry, for a transfer that the partner was still recording
+LEDGER_PAUSES_S = (0.2, 0.5, 1.0, 2.0, 4.0, 8.0)  # before each further attempt to get the ledger's result
 _NAMESPACE = uuid.UUID("5d1c6a0e-7b53-4f0b-9a57-0c8f4e2b6d91")
 
 # The codes that end a transfer. An error callback does not say which request it answers, so codes that could be about a
-# status query or a duplicate are left out, such as those for permissions. So are 4000 and 5000, which may be time-outs.
+# status query or a duplicate are left out, such as those for permissions and "not found". So are 4000 and 5000, which
+# may be time-outs.
 _FINAL_CODES = frozenset((
     "3302", "3303", "4001", "4100", "4101", "4102", "4103", "4200",
     "5001", "5100", "5101", "5102", "5103", "5104", "5105", "5106", "5200", "5400",
 ))  # fmt: skip
 # The beginnings of the codes about one payer, one payee or one provider. The switch itself works.
 _ABOUT_ONE_PARTY = ("1001", "32", "33", "4", "5")
-# After a status query, a partner could also use these for a transfer that it has not received yet.
-_NOT_FOUND_CODES = (Code.PARTY_NOT_FOUND, Code.QUOTE_NOT_FOUND)
 # In the HTTP answer to the transfer itself, these say that the request was not accepted.
 _REQUEST_CODES = (Code.UNACCEPTABLE_VERSION, Code.INVALID, Code.MALFORMED, Code.MISSING_ELEMENT, Code.INVALID_SIGNATURE)
 
@@ -107,10 +107,7 @@ class Payer:
     async def read_send(self, claim: pb.Claim, answer: Answer) -> Result:
         waiter, condition = self._sending[claim.payment_id]
         if answer.is_success or waiter.callback.done():
-            callback = await waiter.callback
-            if (error := callback.error) and error.error_code in _NOT_FOUND_CODES:
-                return Result(pb.OUTCOME_FAILED, str(error))
-            return await self._result_of(claim, callback, condition)
+            return await self._result_of(claim, await waiter.callback, condition)
         error, detail = error_in(answer), described(answer)
         is_invalid = error is not None and error.error_code in _REQUEST_CODES and 400 <= answer.status < 500
         if is_invalid or answer.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
@@ -145,9 +142,12 @@ class Payer:
         if not (found and needs_patch and messages.condition_of(found.fulfilment or "") == condition):
             return result_of(callback, condition)
         settled = Result(pb.OUTCOME_SETTLED, "COMMITTED")
-        try:
-            state = await self._leader.report(settled.report(claim.payment_id))
-        except KibubuError:
+        for pause_s in (0.0, *LEDGER_PAUSES_S):  # If only the response was lost, no later query would send the PATCH.
+            await asyncio.sleep(pause_s)
+            with suppress(KibubuError):
+                state = await self._leader.report(settled.report(claim.payment_id))
+                break
+        else:
             return result_of(callback, condition)
         if state == pb.STATE_SETTLED:
             commit = TransferResult("COMMITTED", completed_timestamp=time_text(self._link.clock_ns()))

@@ -16,7 +16,7 @@ from yarl import URL
 from connectors.adapter import Listener, PartnerConfig
 from connectors.adapters.fspiop import Fspiop, FspiopTable
 from connectors.connector import Connector
-from connectors.fspiop import link, payee
+from connectors.fspiop import link, payee, payer
 from connectors.fspiop.link import Inbound, LinkSettings
 from connectors.fspiop.messages import Message
 from connectors.listeners import inbound_app, serving
@@ -189,7 +189,8 @@ async def running(node: OneNode, monkeypatch: pytest.MonkeyPatch, **settings: An
     scheme = Scheme(node, **settings)
     monkeypatch.setattr(ProviderHttp, "call", lambda http, request: scheme.carry(http, request))
     monkeypatch.setattr(link, "CALLBACK_PAUSES_S", ())
-    monkeypatch.setattr(payee, "LEDGER_PAUSES_S", (0,))
+    for module in (payee, payer):
+        monkeypatch.setattr(module, "LEDGER_PAUSES_S", (0,))
     async with serving(host_app([scheme.wallets]), LOOPBACK) as port, scheme.process:
         scheme.url = f"http://127.0.0.1:{port}/wallets"
         await scheme.restart()

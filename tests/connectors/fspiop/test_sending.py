@@ -10,6 +10,7 @@ from kibubu.rails.v1 import rails_pb2 as pb
 from msgspec.structs import replace
 from yarl import URL
 
+from connectors.fspiop.link import LinkSettings
 from connectors.fspiop.messages import ID_PATTERN, Error, ErrorInformation, Message, Money, Quote, TransferResult
 from connectors.fspiop.payer import RefusedError, receive_minor_of, transfer_id_of
 from connectors.provider_http import Answer, Request
@@ -134,9 +135,9 @@ def test_transfer_ids_are_uuids_that_never_change_and_differ_between_clusters() 
 
 @pytest.mark.parametrize(
     ("code", "is_final"),
-    [(code, True) for code in ("3204", "3302", "3303", "4001", "5105", "5200", "5400")]
+    [(code, True) for code in ("3302", "3303", "4001", "5105", "5200", "5400")]
     + [(code, False) for code in ("1001", "2001", "2004", "3100", "3105", "3106", "3208", "4000", "5000", "5999")]
-    + [(code, False) for code in ("3203", "4300", "5300")],
+    + [(code, False) for code in ("3203", "3204", "3205", "4300", "5300")],
 )
 async def test_only_an_error_that_ends_the_transfer_refunds(scheme: Scheme, code: str, is_final: bool) -> None:
     await send_and_hold(scheme)
@@ -160,14 +161,27 @@ async def test_a_result_without_the_fulfilment_charges_nobody(scheme: Scheme, re
 
 async def test_party_not_found_in_answer_to_a_query_refunds_nothing(scheme: Scheme) -> None:
     await send_and_hold(scheme)
-    await scheme.restart()
     await scheme.exchange.wait(10)
     scheme.disturb = lambda request: None if is_result(request) else Reply.NORMAL
     await scheme.work()
-    assert len(scheme.connector.calls) == 1
+    assert len(scheme.connector.calls) == 2, "the send and the query both wait"
     scheme.disturb = lambda request: Reply.NORMAL
     assert await call_back(scheme, Error(ErrorInformation("3204"))) == pb.STATE_SENDING
     assert not scheme.connector.calls
+
+
+@pytest.mark.parametrize("lost", ["", "request", "response"])
+async def test_a_direct_partners_reservation_is_committed_whatever_is_lost(
+    scheme: Scheme, monkeypatch: pytest.MonkeyPatch, lost: str
+) -> None:
+    monkeypatch.setattr(LinkSettings, "is_direct", property(lambda settings: settings.fsp_id == KIBUBU))
+    scheme.disturb = lambda request: None if is_result(request) or request.method == "PATCH" else Reply.NORMAL
+    await scheme.send(1)
+    await scheme.work()
+    reserved, scheme.lose = TransferResult("RESERVED", json.loads(scheme.held[0].body)["fulfilment"]), lost
+    await scheme.post(scheme.wallets.links[HOME].request("PUT", PATH, KIBUBU, reserved))
+    await scheme.settle_down()
+    assert (await scheme.state(1), sum(one.method == "PATCH" for one in scheme.sent)) == (pb.STATE_SETTLED, 1)
 
 
 async def test_only_the_payees_provider_or_the_switch_can_end_a_transfer(scheme: Scheme) -> None:
