@@ -222,21 +222,20 @@ class Iso20022(Adapter):
         return await self._leader.get_received(reference, reading.identifiers_of(original))
 
     async def _credit_transfers(self, document: Document) -> bytes:
-        async def credit(number: int, transfer: reading.CreditTransfer) -> Status:
+        async def credit(transfer: reading.CreditTransfer) -> Status:
             original, agent_ids, incoming = transfer
-            is_for_another = bool(agent_ids) and agent_ids.isdisjoint(self._own_ids)
+            if not incoming.reference:
+                return Status(original, "RJCT", "CH21")
             if not incoming.amount_minor:
                 return Status(original, "RJCT", "AM12")
-            if is_for_another or not incoming.reference:
-                if self._table.may_reject or not (incoming.reference or original.message_id):
-                    return Status(original, "RJCT", "AGNT" if incoming.reference else "CH21")
-                incoming.reference = incoming.reference or f"{original.message_id}/{number}"
+            if agent_ids and agent_ids.isdisjoint(self._own_ids):
+                if self._table.may_reject:
+                    return Status(original, "RJCT", "AGNT")
                 incoming.payee = f"unverified {incoming.payee}"  # This names no customer, so it goes to suspense.
             incoming.may_refuse, incoming.is_provisional = self._table.may_reject, bool(self._table.provisional_status)
             return self._status_of(original, await self._leader.receive(incoming))
 
-        transfers = enumerate(reading.read_transfers(document), 1)
-        return self._writer.status_report(await _all(credit(*one) for one in transfers), _now())
+        return self._writer.status_report(await _all(map(credit, reading.read_transfers(document))), _now())
 
     async def _answer_status_requests(self, document: Document) -> bytes:
         async def status(original: Original) -> Status:

@@ -94,16 +94,23 @@ def read_statuses(document: Document) -> list[Status]:
         Status(_original(one), text_at(one, "GrpSts"), _reason(one))
         for one in _entries(document.message, "OrgnlGrpInfAndSts")
     ]
-    ids = [one.original.message_id for one in groups]  # Two senders may have used the same one.
-    by_message = {name: one for name, one in zip(ids, groups, strict=True) if name and ids.count(name) == 1}
-    default, statuses = groups[0] if len(groups) == 1 else Status(_NO_GROUP, ""), []
+    statuses = []
     for one in _entries(document.message, "TxInfAndSts"):
-        group, reason = by_message.get(_id(one, "OrgnlGrpInf/OrgnlMsgId"), default), _reason(one)
+        group, reason = _group_of(_original(one), groups), _reason(one)
         if group.code == "RJCT" or not reason:  # The group's reason may be that the whole message is a duplicate.
             reason = " ".join(dict.fromkeys(f"{reason} {group.reason}".split()))
         code, reference = text_at(one, "TxSts") or group.code, text_at(one, "AcctSvcrRef", "ClrSysRef")
         statuses.append(Status(_original(one, group.original), code, reason, reference))
     return statuses or groups
+
+
+def _group_of(original: Original, groups: list[Status]) -> Status:
+    """Return the status of the one message that contained a transaction, or else an empty status."""
+    if original.message_id:
+        groups = [one for one in groups if one.original.message_id in ("", original.message_id)]
+    elif len(groups) > 1 and (payment_id := payment_id_of(original)):  # Our own MsgId is the payment's ID.
+        groups = [one for one in groups if one.original.message_id.lower() == payment_id.hex()]
+    return groups[0] if len(groups) == 1 else Status(_NO_GROUP, "")
 
 
 def read_status_requests(document: Document) -> list[Original]:

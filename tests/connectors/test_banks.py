@@ -129,11 +129,11 @@ async def test_a_transfer_that_cannot_be_credited_is_rejected(rig: Rig, old: str
     assert rig.balance_minor("bank") == 0
 
 
-@pytest.mark.parametrize(("old", "new"), [(OTIENO, "0712999999"), (KIBUBU_ID, "OTHER"), (r"<(TxId|UETR)>.*?</\1>", "")])
+@pytest.mark.parametrize(("old", "new"), [(OTIENO, "0712999999"), (KIBUBU_ID, "OTHER")])
 async def test_without_the_right_to_reject_the_money_goes_to_suspense(rig: Rig, old: str, new: str) -> None:
     rig.bank_settings = {"may_reject": False}
     await rig.restart()
-    message = re.sub(old.encode(), new.encode(), bank.transfer(raw(7), OTIENO, 500, "KES"))
+    message = bank.transfer(raw(7), OTIENO, 500, "KES").replace(old.encode(), new.encode())
     assert [await status_of(rig, message) for _ in range(2)] == ["ACWP"] * 2
     assert (rig.balance_minor("suspense"), rig.balance_minor("otieno")) == (500, FUNDS_MINOR)
 

@@ -317,13 +317,19 @@ def test_a_document_is_read_in_a_deep_envelope_and_a_national_namespace(namespac
     ("groups", "reason"),
     [
         (group_status("A", "RJCT", "DU01 AC01"), "AC01 DU01"), (group_status("A", "PART", "AM05"), "AC01"),
-        (group_status("A", "PART") + group_status("B", "RJCT", "DU01"), "AC01"),
+        (group_status("B", "RJCT", "DU01"), "AC01"),
         (group_status("A", "PART") + group_status("A", "RJCT", "DU01"), "AC01"),
     ],
 )  # fmt: skip
 def test_a_transaction_with_a_reason_gets_only_that_of_its_own_rejected_group(groups: str, reason: str) -> None:
     (status,) = reading.read_statuses(parse(report_of(groups, "A", "AC01")))
     assert status.reason == reason
+
+
+def test_our_transfer_is_matched_to_its_group_by_its_transaction_id() -> None:
+    groups = group_status("B", "ACSC") + group_status(key := "7a" * 16, "RJCT", "DU01")
+    message = re.sub(rb"<OrgnlGrpInf>.*?</OrgnlGrpInf>", b"", report_of(groups, key, ""))
+    assert [one.reason for one in reading.read_statuses(parse(message))] == ["DU01"]
 
 
 def test_too_many_reasons_are_refused() -> None:

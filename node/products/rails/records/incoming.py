@@ -99,6 +99,11 @@ class Facts(JsonRecord, frozen=True, kw_only=True):
         """The fields that a repeat must not change."""
         return self.amount_minor, self.currency, self.payee, self.digest
 
+    @property
+    def reverses_debit(self) -> bool:
+        """Such a credit on the trust account can repeat every other field of the deposit that the debit took back."""
+        return self.deposit is not None and self.deposit.hold == "reversal"
+
     def is_from(self, blocked: BlockedParties) -> bool:
         return blocked.has(self.payer_account, self.payer_name, self.currency)
 

@@ -47,12 +47,6 @@ def _deposit_of(facts: Facts) -> Deposit:
     return facts.deposit or Deposit(_line_of(staff_pb2.BankLine(), facts, facts.amount_minor))
 
 
-def _undoes_reversal(one: Facts, other: Facts | None) -> bool:
-    """Return whether only one of two credits reverses a debit. It may repeat all other fields of the first credit."""
-    holds = [facts.deposit.hold for facts in (one, other) if facts is not None and facts.deposit is not None]
-    return len(holds) == 2 and holds.count(_DOUBTS[staff_pb2.DOUBT_REVERSAL]) == 1
-
-
 class TrustDeposits:
     def __init__(self, parts: NodeParts, suspense: Callable[[Facts], Awaitable[int]]) -> None:
         self._view, self._store, self._admission = parts.view, parts.view.store, parts.admission
@@ -78,13 +72,15 @@ class TrustDeposits:
         """Return a deposit's slot, and its earlier report or the reversal that overtook it. Banks reuse references."""
         stored, line = amendments.with_reference(self._store, new), _deposit_of(new).line
         for one in stored:
-            if _undoes_reversal(new, one):
-                continue
             if one.is_awaited:
                 review = REVIEW.read_or_empty(self._store, one.incoming_id)
                 if review.is_open and review.claimed_minor(new) == new.amount_minor:
                     return one.slot, one
-            elif one.content == new.content and line.is_booked_with(_deposit_of(one).line):
+            elif (
+                one.content == new.content
+                and one.reverses_debit == new.reverses_debit
+                and line.is_booked_with(_deposit_of(one).line)
+            ):
                 return one.slot, one
         return amendments.free_slot(stored), None
 
@@ -123,7 +119,8 @@ class TrustDeposits:
     async def _join(self, facts: Facts, line: FloatLine, holder: int) -> bool:
         """If the float that has used a deposit's reference is certainly for it, record that and return True."""
         earlier, notified = LINES.read_or_empty(self._store, holder), facts_of_attempt(self._store, holder)
-        if _undoes_reversal(facts, notified):
+        alike = [one for one in amendments.with_reference(self._store, facts) if one.content == facts.content]
+        if any(one.reverses_debit != facts.reverses_debit for one in alike):
             return False
         commands = [INCOMING.put(facts.incoming_id, replace(facts, issued_by=f"{holder:032x}"), author=_AUTHOR)]
         if normalise(earlier.reference) != normalise(line.reference):  # One is a payment of the other's batch.

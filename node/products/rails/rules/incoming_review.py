@@ -243,6 +243,7 @@ def _assigning(view: LedgerView, debit: Facts, review: Review, reference: str, m
         and standing_of(view, one).received.result in (pb.INCOMING_RESULT_CREDITED, pb.INCOMING_RESULT_IN_SUSPENSE)
         and transaction.read(REVIEW, one.incoming_id) is None
     ]  # fmt: skip
+    found = [one for one in found if not one.reverses_debit] or found
     if len(found) != 1:
         raise InvalidRequestError("deposit_reference: must name one notified, unreversed deposit of the debit's amount")
     transaction.put(REVIEW, found[0].incoming_id, review)

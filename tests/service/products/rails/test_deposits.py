@@ -164,6 +164,23 @@ async def test_staff_recover_a_debit_from_the_deposit_that_they_name(trust, more
     assert await trust.state() == (7_000, [], [0])
 
 
+async def test_a_credit_that_undoes_a_reversal_does_not_join_the_float_that_staff_issued(trust):
+    await trust.move("D1")
+    for one in (trust.entry("D1"), trust.entry("D1", **REVERSAL), trust.entry("D1", more=REVERSAL["more"])):
+        await trust.notify(one)
+    assert await trust.state() == (0, ["possible_duplicate, reversal"], [0])
+
+
+async def test_staff_recover_a_reversal_that_arrived_with_its_undoing_from_the_deposit(trust):
+    await trust.notify(trust.entry("D1"))
+    await trust.notify(trust.entry("D1", **REVERSAL), trust.entry("D1", more=REVERSAL["more"]))
+    (item,) = (await trust.call("ListIncomingPayments", currency="KES", only_review=True)).payments
+    fields = {"incoming_id": item.incoming_id, "resolution": pb.INCOMING_RESOLUTION_RECOVER, "reason": "Advice"}
+    await trust.approve((await trust.call("ProposeIncomingResolution", **fields, deposit_reference="D1")).proposal_id)
+    await trust.parts.shared(IncomingPayments).poll()
+    assert await trust.state() == (0, ["possible_duplicate, reversal"], [0])
+
+
 @pytest.mark.parametrize(("letters", "ceiling_minor"), [("USD", 8_000_00), ("UGX", 30_000_000)])
 async def test_the_default_ceiling_suits_the_currency(trust, letters, ceiling_minor):
     deposits = TrustDeposits(trust.parts, None)
