@@ -32,6 +32,7 @@ class ReadOptions:
     decimal_mark: str = ""
     sheet: str = ""
     names_flags: bool = True  # whether error messages may suggest command-line flags
+    allows_other_sheets: bool = True  # whether a sheet may be left unread, although the user has chosen none
 
 
 AS_FOUND = ReadOptions()
@@ -211,8 +212,9 @@ def _opened(
     if workbooks.is_workbook(content):
         filled_max = scale * limits.FILLED_LINES_MAX
         return ",", workbooks.sheet_lines(
-            content, name, columns, saved.sheet, filled_max, names_flags=saved.names_flags, scale=scale
-        )
+            content, name, columns, saved.sheet, filled_max, names_flags=saved.names_flags,
+            allows_other_sheets=saved.allows_other_sheets, scale=scale,
+        )  # fmt: skip
     text = text_files.decoded(content, saved.encoding, names_flags=saved.names_flags).rstrip()
     if workbooks.is_markup_table(text):
         return "\t", workbooks.markup_lines(text)  # Unlike a comma, a tab implies no decimal mark.

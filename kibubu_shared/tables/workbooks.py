@@ -15,6 +15,7 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime
 from decimal import Decimal
 from html.parser import HTMLParser
+from itertools import islice
 from typing import Any
 
 from kibubu_shared.tables import limits
@@ -153,6 +154,7 @@ def sheet_lines(
     filled_max: int = limits.LINES_MAX,
     *,
     names_flags: bool = False,
+    allows_other_sheets: bool = True,
     scale: int = 1,
 ) -> Iterator[Cells]:
     """Yield the lines of the named sheet, or else of the sheet that has the columns. Raise TableError on failure."""
@@ -160,12 +162,12 @@ def sheet_lines(
 
     try:
         if content.startswith(_OLD_EXCEL):
-            yield from _lines(_chosen(binary_sheets(content), columns, sheet, names_flags))
+            yield from _lines(_chosen(binary_sheets(content), columns, sheet, names_flags, allows_other_sheets))
             return
         _check_archive(content, name, filled_max, scale)
         with io.BytesIO(content) as file, warnings.catch_warnings(action="ignore"):  # warnings about unknown styles
             book = openpyxl.load_workbook(file, read_only=True, data_only=True, keep_links=False)
-            yield from _lines(_chosen(book.worksheets, columns, sheet, names_flags))
+            yield from _lines(_chosen(book.worksheets, columns, sheet, names_flags, allows_other_sheets))
     except TableError:
         raise
     except Exception as error:  # a damaged file can make either library raise anything
@@ -205,14 +207,19 @@ def _check_sheet(xml: bytes, filled_max: int, cells_max: int) -> None:
         raise TableError(f"cell {cell}: a formula without its value: open the file in a spreadsheet and save it")
 
 
-def _chosen(sheets: Sequence[Any], columns: Sequence[Column], name: str, names_flags: bool) -> Any:
+def _chosen(sheets: Sequence[Any], columns: Sequence[Column], name: str, names_flags: bool, allows_others: bool) -> Any:
     if len(sheets) > limits.SHEETS_MAX:
         raise TableError(f"a workbook has at most {limits.SHEETS_MAX} sheets")
     shown = [one for one in sheets if one.sheet_state == "visible"]
     if name:
         found = [one for one in shown if one.title.strip().casefold() == name.strip().casefold()]
+    elif not allows_others and len(filled := [*filter(_is_filled, shown)]) > 1:
+        titles = ", ".join(quoted(one.title) for one in filled)
+        way = "choose one with --sheet" if names_flags else "save each as a file of its own"
+        raise TableError(f"only one sheet is read, but several have content: {titles}. Combine them, or {way}")
     else:
-        found = [one for one in shown if not best_header(_lines(one), columns).missing(columns)] or _first_filled(shown)
+        found = [one for one in shown if not best_header(_lines(one), columns).missing(columns)]
+        found = found or [*islice(filter(_is_filled, shown), 1)] or shown[:1]
     if len(found) != 1:
         titles = ", ".join(quoted(one.title) for one in found or shown)
         if not found:
@@ -224,8 +231,8 @@ def _chosen(sheets: Sequence[Any], columns: Sequence[Column], name: str, names_f
     return found[0]
 
 
-def _first_filled(sheets: list[Any]) -> list[Any]:
-    return next(([one] for one in sheets if any(any(cells) for _, cells in _lines(one))), sheets[:1])
+def _is_filled(sheet: Any) -> bool:
+    return any(any(cells) for _, cells in _lines(sheet))
 
 
 def _lines(sheet: Any) -> Iterator[Cells]:

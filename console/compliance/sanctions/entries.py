@@ -20,6 +20,7 @@ _ROUGHLY = re.compile(r"\b(?:circa|ca?|approx\w*|about|around)\b|~")
 ROUGH_YEARS = 2  # how far an approximate year of birth may be off
 ID_CHARACTERS_MIN = 5  # shorter numbers would match by chance
 _WHOLE_ID_CHARACTERS_MIN = 7  # A shorter group is only a part of a number.
+_ANNOTATION = re.compile(r"(?i)^(?:(?:id|no|[a-z]{4,})[ .:#]+)+|\([a-z][^()]*\)")  # such as "ID No." or "(Kenya)"
 PHONE_DIGITS_MIN, _PHONE_DIGITS_MAX = 8, 15
 _PHONE = re.compile(r"[0-9][0-9 ().\u2010-\u2015-]*")
 
@@ -86,7 +87,8 @@ def _numbers_in(text: str) -> list[str]:
     """Return a document's number, or each word if there are others beside it, as in "Kenyan passport A123456"."""
     has_words = any(word.isalpha() and len(word) > 3 for word in text.split())
     whole = [one for one in re.split(r"[\s/;,&:]", text) if len(id_form(one)) >= _WHOLE_ID_CHARACTERS_MIN]
-    return [*whole, *(text.split() if has_words else [text] if len(whole) < 2 else [])]
+    bare = [_ANNOTATION.sub("", text)] if len(whole) < 2 else []
+    return [*whole, *bare, *(text.split() if has_words else [text] if len(whole) < 2 else [])]
 
 
 def phones_in(text: str) -> list[str]:

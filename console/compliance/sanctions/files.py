@@ -7,6 +7,7 @@ stands for an empty cell.
 from __future__ import annotations
 
 import codecs
+import dataclasses
 import io
 import re
 import tempfile
@@ -180,6 +181,7 @@ def read_list(paths: Sequence[Path], options: ReadOptions = AS_FOUND) -> tuple[S
 
     A ZIP file stands for the files in it, so that OFAC's two files can be uploaded together.
     """
+    options = dataclasses.replace(options, allows_other_sheets=False)  # Nobody would notice the missing names.
     with tempfile.TemporaryDirectory(prefix="kibubu-") as folder:
         found, unread = _read([one for path in paths for one in _unzipped(path, Path(folder))], options)
     if not found.entries:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from itertools import chain
 from pathlib import Path
 from typing import TypeVar
 
@@ -49,8 +50,9 @@ _BREAK = "¶"  # stands for a line break within a cell
 _LISTED = re.compile(r"[;|•]")
 _NUMBERING = re.compile(r"(?:^|(?<=[ ,;¶]))(?:\(?(?:[1-9]|[a-z]|[ivx]{2,4})\)|[1-9][0-9]?\.(?![0-9]))")
 _FIRST_NUMBER = re.compile(r"\(?[1ai]\)|1\.")
+_LABEL = re.compile(r"(?i)(?:\b(?:good|low) quality )?\b(?:a\.?k\.?a\.?|alias(?:es)?) ?:[ ¶]*")  # as the UN prints them
 _BETWEEN_DATES = re.compile(r"(?i)¶| (?:or|ou) |(?:(?<=[0-9]{4})|(?<=-[0-9]{2}))(?:,| / )")
-_BETWEEN_NAMES = re.compile(r"(?i) (?:alias|a\.?k\.?a\.?|@) ")
+_BETWEEN_NAMES = re.compile(r"(?i) (?:alias|also known as|a\.?k\.?a\.?|@) ")
 T = TypeVar("T")
 Places = dict[Column, list[int]]
 
@@ -133,7 +135,8 @@ def _parts(text: str) -> list[str]:
 def _names(text: str) -> list[str]:
     """Split a list of names. A comma separates them too, except in a name such as "Okello, Brian"."""
     found = []
-    for part in _parts(_BETWEEN_NAMES.sub(";", text).replace(" / ", ";")):
+    lists = (_BETWEEN_NAMES.sub(";", one).replace(" / ", ";") for one in _LABEL.split(text))
+    for part in chain.from_iterable(map(_parts, lists)):
         lines = [one.strip(" ,") for one in part.split(_BREAK)]
         if len(lines) > 1 and any(len(one.split()) == 1 for one in lines):  # It may be one name that was wrapped.
             lines.append(" ".join(lines))

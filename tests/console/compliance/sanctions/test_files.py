@@ -4,16 +4,18 @@ import json
 import zipfile
 from pathlib import Path
 
+import openpyxl
 import pytest
 from click.testing import CliRunner
 
 from cluster.commands.compliance import sanctions
 from console import maintenance
 from console.compliance.sanctions import lists
-from console.compliance.sanctions.entries import Born, Entry, SanctionsList, read_born, years
+from console.compliance.sanctions.entries import Born, Entry, SanctionsList, make_entry, read_born, years
 from console.compliance.sanctions.files import read_list
 from console.records import Records
 from kibubu_shared.tables.problems import TableError
+from kibubu_shared.tables.table import ReadOptions
 
 SAMPLES = Path(__file__).with_name("samples")
 
@@ -43,6 +45,43 @@ def test_a_row_that_only_counts_the_others_is_nobody(tmp_path):
         "name,dob,id\nTotal Marine,,\nSoma,,\nJumla,1984-06-23,\nTotal,,\nTOTAL: 3,,\nGrand total,,3\n"
     )
     assert [one.name for one in read_list([path])[0].entries] == ["Total Marine", "Soma", "Jumla"]
+
+
+def test_a_second_sheet_is_not_left_out_unless_the_user_chooses(tmp_path):
+    book = openpyxl.Workbook()
+    book.create_sheet("Empty")
+    for title, column, name in (("People", "Full name", "Barasa Wamulitse"), ("Entities", "Entity", "Zambarau Relief")):
+        sheet = book.create_sheet(title)
+        sheet["A1"], sheet["A2"] = column, name
+    book.save(path := tmp_path / "list.xlsx")
+    with pytest.raises(TableError, match=r"several have content: .People., .Entities."):
+        read_list([path])
+    assert [one.name for one in read_list([path], ReadOptions(sheet="People"))[0].entries] == ["Barasa Wamulitse"]
+
+
+@pytest.mark.parametrize(
+    "row",
+    [
+        "Salim Mwachengula,Good quality a.k.a.: a) Abu Zarkesh b) Tom Olwenyi",
+        "Salim Mwachengula,Good quality a.k.a.: Abu Zarkesh Low quality a.k.a.: a) Tom Olwenyi",
+        "Salim Mwachengula also known as Abu Zarkesh,Alias: Tom Olwenyi",
+    ],
+)
+def test_a_label_is_not_part_of_an_alias(tmp_path, row):
+    (path := tmp_path / "list.csv").write_text(f"name,aliases\n{row}\n")
+    (entry,) = read_list([path])[0].entries
+    assert (entry.name, entry.aliases) == ("Salim Mwachengula", ("Abu Zarkesh", "Tom Olwenyi"))
+
+
+@pytest.mark.parametrize(
+    ("text", "number"),
+    [
+        ("ID No.27104458", "27104458"), ("27104458(Kenya)", "27104458"), ("27 104 458 (Kenya)", "27104458"),
+        ("A 1180173 (Kenya)", "A1180173"), ("Kenyan passport A 1180173", "A1180173"),
+    ],
+)  # fmt: skip
+def test_a_note_is_not_part_of_an_id_number(text, number):
+    assert number in make_entry("1", "Salim Mwachengula", is_person=True, id_numbers=[text]).id_numbers
 
 
 def test_ofac_gives_the_same_entries_in_each_format(tmp_path):
