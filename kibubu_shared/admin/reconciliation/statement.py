@@ -55,7 +55,7 @@ OUR_ID = re.compile(r"(?:20[0-9]{10})?([0-9a-fA-F]{32})")  # VTpass's request ID
 _AS_NUMBER = re.compile(r"\+?[0-9](?:(?:[.,][0-9]+[Ee]\+?|[Ee]\+)[0-9]+|[0-9]*[.,]00?)|#+|#[A-Z/0]+[!?A]")
 _GROUPED = re.compile(r"[1-9][0-9]{0,2}(?:[,.'’ ][0-9]{3})+(?:[.,]00?)?")
 _MANGLED = "a spreadsheet has changed {}: import the file as the partner sent it"
-_ABSENT = frozenset((*values.NOTHING, "N/A", "n/a", "NA", "None", "null", "NULL", "NOTPROVIDED", "NONREF", "NOREF"))
+_ABSENT = frozenset((*values.NOTHING, "N/A", "n/a", "NA", "None", "null", "NULL", "NOTPROVIDED"))
 _EXACT_DIGITS = 15  # a spreadsheet replaces any further digits with zeros
 _CHANCE_ZEROS_MAX = 3
 _TEXT_BYTES_MAX = 100
@@ -179,7 +179,10 @@ class _Reader:
                 self._refuse(number, "date", "the line looks like a payment, but is above the header: move it below")
             return
         ours = OUR_ID.fullmatch(text["payment_id"])
-        if not ours and self._is_no_payment(row.cells, text, amount, is_incoming):
+        # A payer who gives no reference may still write "School fees" or "Balance of rent".
+        is_from_payer = is_incoming and text["party"] and "NOTPROVIDED" in row.cells
+        words = [text["type"]] if is_from_payer else row.cells
+        if not ours and self._is_no_payment(words, text, amount, is_incoming):
             return
         self._check(number, padded, text)
         payment_id, reference = "", text["reference"]
@@ -188,8 +191,7 @@ class _Reader:
             # Africa's Talking calls its own reference a request ID, and a bank repeats our ID as the transaction ID.
             reference = "" if ours and reference == ours[0] else reference or ("" if ours else text["payment_id"])
         if not (payment_id or reference) and _word(text["status"]) not in _NOT_MOVED:
-            is_from_payer = is_incoming and _has_figure(text["party"])  # who may describe it as school fees
-            if not any(map(_FEE.fullmatch if is_from_payer else _FEE.search, row.cells)):
+            if not any(map(_FEE.search, words)):
                 self._refuse(number, "reference", "is empty, and the line has no payment ID of ours")
             text["party"] = ""  # The sum of a day's fees belongs to no customer.
         if (status := _word(text["status"])) in _REVERSED:
@@ -231,13 +233,10 @@ class _Reader:
             is_note = not (_has_figure(amount) or text["status"]) and (" " in row[0] or not _has_figure(row[0]))
             labels = (text["date"], text["payment_id"], text["reference"]) if text["status"] or named else row
             return is_note or not (named or text["date"] or text["status"]) or any(map(_is_summary, labels))
-        has_customer = _has_figure(text["party"])
-        if has_customer and not named:  # A payer may write "Balance of rent".
-            row = [*filter(_BALANCE.fullmatch, row)]
         if not _has_figure(named) and any(map(_is_summary, [named] if named else row)):
             return True
-        if has_customer or _has_figure(text["debit"]):  # "Wallet funding" may be a customer's payment.
-            return "funding" in (_word(text["type"]), _word(text["direction"]))
+        if _has_figure(text["party"]) or _has_figure(text["debit"]):  # "Wallet funding" may be a customer's payment.
+            return not {"funding", "prefunding"}.isdisjoint(map(_word, (text["type"], text["direction"])))
         # A payer writes the description of an incoming payment, and some providers call an airtime sale a top-up.
         is_for_nobody = not (text["party"] or text["payment_id"])
         words = row if is_for_nobody and not (is_incoming and _has_figure(named)) else (text["type"], text["direction"])

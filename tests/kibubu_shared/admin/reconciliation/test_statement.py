@@ -135,20 +135,21 @@ def test_a_statement_may_be_longer_than_other_tables(tmp_path, monkeypatch, way)
     ("titles", "row", "count"),
     [
         ("type,credit,phone", "Wallet Top Up,500,254712000001", 1), ("type,credit,phone", "Wallet Top Up,500,", 0),
-        ("type,credit,to", "Funding,500,0100200300", 0), ("description,debit,credit", "Wallet top up,500,", 1),
+        ("type,credit,to", "Funding,500,0100200300", 0), ("type,credit,to", "Prefunding,500,0100200300", 0),
+        ("description,debit,credit", "Wallet top up,500,", 1),
     ],
 )  # fmt: skip
 def test_a_customers_payment_is_not_taken_for_our_own_top_up(titles, row, count):
     assert len(read(f"date,reference,{titles}\n{DAY},FT1,{row}\n")) == count
 
 
-def test_a_balance_may_name_its_account():
-    rows = f"{DAY},,500,0100200300,Opening balance", f"{DAY},Closing balance,500,0100200300,"
-    assert read("\n".join([f"{HEAD},to,description", *rows])) == []
+@pytest.mark.parametrize("description", ["Balance b/f", "Total fees"])
+def test_a_summary_may_name_its_account(description):
+    assert read(f"{HEAD},to,description\n{DAY},,500,0100200300,{description}\n") == []
 
 
-@pytest.mark.parametrize("reference", ["NOTPROVIDED", "NONREF"])
+@pytest.mark.parametrize("party", ["254712000001", "Barasa Wamulitse"])
 @pytest.mark.parametrize("description", ["School fees", "Balance of rent", "Total Kenya Ltd"])
-def test_a_payers_description_does_not_hide_a_credit_without_a_reference(reference, description):
+def test_a_payers_description_does_not_hide_a_credit_without_a_reference(party, description):
     with pytest.raises(TableError, match="is empty, and the line has no payment ID"):
-        read(f"{HEAD},direction,phone,description\n{DAY},{reference},500,in,254712000001,{description}\n")
+        read(f"{HEAD},direction,phone,description\n{DAY},NOTPROVIDED,500,in,{party},{description}\n")
