@@ -158,7 +158,7 @@ def sanctions() -> None:
 @click.option(
     "--allow-removals", is_flag=True, help="Accept a file that is older or much shorter than the list in use."
 )
-@click.option("--sheet", default="", help="The sheet to read, if several sheets have a column of names.")
+@click.option("--sheet", default="", help="The sheet to read, if several sheets have content.")
 @click.option("--encoding", default="", help="A table's encoding, if it is neither Unicode nor Windows-1252.")
 @CONSOLE_CONFIG
 def import_list(

@@ -50,9 +50,11 @@ _BREAK = "¶"  # stands for a line break within a cell
 _LISTED = re.compile(r"[;|•]")
 _NUMBERING = re.compile(r"(?:^|(?<=[ ,;¶]))(?:\(?(?:[1-9]|[a-z]|[ivx]{2,4})\)|[1-9][0-9]?\.(?![0-9]))")
 _FIRST_NUMBER = re.compile(r"\(?[1ai]\)|1\.")
-_LABEL = re.compile(r"(?i)(?:\b(?:good|low) quality )?\b(?:a\.?k\.?a\.?|alias(?:es)?) ?:[ ¶]*")  # as the UN prints them
+_LABEL = re.compile(
+    r"(?i)(?:\b(?:good|low) quality )?\b(?:a\.?k\.?a\.?|alias(?:es)?|also known as) ?:[ ¶]*"
+)  # as the UN prints them
 _BETWEEN_DATES = re.compile(r"(?i)¶| (?:or|ou) |(?:(?<=[0-9]{4})|(?<=-[0-9]{2}))(?:,| / )")
-_BETWEEN_NAMES = re.compile(r"(?i) (?:alias|also known as|a\.?k\.?a\.?|@) ")
+_BETWEEN_NAMES = re.compile(r"(?i) (?:alias|also known as|a\.?k\.?a\.?|@):? ")
 T = TypeVar("T")
 Places = dict[Column, list[int]]
 
@@ -125,17 +127,19 @@ def _entry(table: Table, line: Line, places: Places) -> Entry:
     return entry if entry.reference else replace(entry, reference=entry.digest[:8])
 
 
+def _unnumbered(text: str) -> str:
+    return _NUMBERING.sub(";", text) if _FIRST_NUMBER.match(text) else text  # "23. June 1984" is not numbered.
+
+
 def _parts(text: str) -> list[str]:
-    if _FIRST_NUMBER.match(text):  # "23. June 1984" is not numbered.
-        text = _NUMBERING.sub(";", text)
-    parts = (part.strip(f" ,{_BREAK}") for part in _LISTED.split(text))
+    parts = (part.strip(f" ,{_BREAK}") for part in _LISTED.split(_unnumbered(text)))
     return [part for part in parts if spellings(part) - _UNKNOWN]
 
 
 def _names(text: str) -> list[str]:
     """Split a list of names. A comma separates them too, except in a name such as "Okello, Brian"."""
     found = []
-    lists = (_BETWEEN_NAMES.sub(";", one).replace(" / ", ";") for one in _LABEL.split(text))
+    lists = (_BETWEEN_NAMES.sub(";", one).replace(" / ", ";") for one in _LABEL.split(_unnumbered(text)))
     for part in chain.from_iterable(map(_parts, lists)):
         lines = [one.strip(" ,") for one in part.split(_BREAK)]
         if len(lines) > 1 and any(len(one.split()) == 1 for one in lines):  # It may be one name that was wrapped.
