@@ -317,13 +317,18 @@ def test_a_document_is_read_in_a_deep_envelope_and_a_national_namespace(namespac
     ("groups", "reason"),
     [
         (group_status("A", "RJCT", "DU01 AC01"), "AC01 DU01"), (group_status("A", "PART", "AM05"), "AC01"),
-        (group_status("B", "RJCT", "DU01"), "AC01"),
+        (group_status("B", "RJCT", "DU01"), "AC01"), (group_status("NOTPROVIDED", "RJCT", "DU01"), "AC01 DU01"),
         (group_status("A", "PART") + group_status("A", "RJCT", "DU01"), "AC01"),
     ],
 )  # fmt: skip
 def test_a_transaction_with_a_reason_gets_only_that_of_its_own_rejected_group(groups: str, reason: str) -> None:
     (status,) = reading.read_statuses(parse(report_of(groups, "A", "AC01")))
     assert status.reason == reason
+
+
+def test_a_transaction_without_a_reason_gets_that_of_the_only_group() -> None:
+    (status,) = reading.read_statuses(parse(report_of(group_status("replaced", "RJCT", "DU01"), "A", "")))
+    assert status.reason == "DU01"
 
 
 def test_our_transfer_is_matched_to_its_group_by_its_transaction_id() -> None:

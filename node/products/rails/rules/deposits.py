@@ -120,7 +120,8 @@ class TrustDeposits:
         """If the float that has used a deposit's reference is certainly for it, record that and return True."""
         earlier, notified = LINES.read_or_empty(self._store, holder), facts_of_attempt(self._store, holder)
         alike = [one for one in amendments.with_reference(self._store, facts) if one.content == facts.content]
-        if any(one.reverses_debit != facts.reverses_debit for one in alike):
+        others = alike if facts.reverses_debit else filter(None, [notified])
+        if any(one.reverses_debit != facts.reverses_debit for one in others):
             return False
         commands = [INCOMING.put(facts.incoming_id, replace(facts, issued_by=f"{holder:032x}"), author=_AUTHOR)]
         if normalise(earlier.reference) != normalise(line.reference):  # One is a payment of the other's batch.

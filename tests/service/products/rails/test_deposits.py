@@ -171,6 +171,19 @@ async def test_a_credit_that_undoes_a_reversal_does_not_join_the_float_that_staf
     assert await trust.state() == (0, ["possible_duplicate, reversal"], [0])
 
 
+async def test_a_deposit_that_arrives_with_its_reversal_and_undoing_joins_the_float_that_staff_issued(trust):
+    await trust.move("D1")
+    await trust.notify(trust.entry("D1"), trust.entry("D1", **REVERSAL), trust.entry("D1", more=REVERSAL["more"]))
+    assert await trust.state() == (5_000, ["possible_duplicate, reversal"], [5_000])
+
+
+async def test_a_deposit_does_not_join_the_undoing_that_overtook_it(trust):
+    await trust.notify(trust.entry("D1", more=REVERSAL["more"]))
+    await trust.notify(trust.entry("D1"))
+    float_minor, reasons, _ = await trust.state()
+    assert (float_minor, sorted(reasons)) == (0, ["possible_duplicate", "reversal"])
+
+
 async def test_staff_recover_a_reversal_that_arrived_with_its_undoing_from_the_deposit(trust):
     await trust.notify(trust.entry("D1"))
     await trust.notify(trust.entry("D1", **REVERSAL), trust.entry("D1", more=REVERSAL["more"]))
