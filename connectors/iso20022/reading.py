@@ -97,10 +97,9 @@ def read_statuses(document: Document) -> list[Status]:
     statuses = []
     for one in _entries(document.message, "TxInfAndSts"):
         group, reason = _group_of(_original(one), groups), _reason(one)
-        if group.code == "RJCT" or not reason:  # The group's reason may be that the whole message is a duplicate.
-            reason = " ".join(dict.fromkeys(f"{reason} {group.reason}".split()))
-        if not reason and len(groups) == 1:  # A scheme may have replaced the group's message ID.
-            reason = groups[0].reason
+        whole = groups[0] if len(groups) == 1 else group  # A scheme may have replaced the group's message ID.
+        if whole.code == "RJCT" or not reason:  # The group's reason may be that the whole message is a duplicate.
+            reason = " ".join(dict.fromkeys(f"{reason} {whole.reason}".split()))
         code, reference = text_at(one, "TxSts") or group.code, text_at(one, "AcctSvcrRef", "ClrSysRef")
         statuses.append(Status(_original(one, group.original), code, reason, reference))
     return statuses or groups
@@ -109,7 +108,8 @@ def read_statuses(document: Document) -> list[Status]:
 def _group_of(original: Original, groups: list[Status]) -> Status:
     """Return the status of the one message that contained a transaction, or else an empty status."""
     if original.message_id not in ABSENT:
-        groups = [one for one in groups if one.original.message_id in (*ABSENT, original.message_id)]
+        named = [one for one in groups if one.original.message_id == original.message_id]
+        groups = named or [one for one in groups if one.original.message_id in ABSENT]
     elif len(groups) > 1 and (payment_id := payment_id_of(original)):  # Our own MsgId is the payment's ID.
         groups = [one for one in groups if one.original.message_id.lower() == payment_id.hex()]
     return groups[0] if len(groups) == 1 else Status(_NO_GROUP, "")

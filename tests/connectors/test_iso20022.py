@@ -317,8 +317,11 @@ def test_a_document_is_read_in_a_deep_envelope_and_a_national_namespace(namespac
     ("groups", "reason"),
     [
         (group_status("A", "RJCT", "DU01 AC01"), "AC01 DU01"), (group_status("A", "PART", "AM05"), "AC01"),
-        (group_status("B", "RJCT", "DU01"), "AC01"), (group_status("NOTPROVIDED", "RJCT", "DU01"), "AC01 DU01"),
+        (group_status("replaced", "RJCT", "DU01"), "AC01 DU01"),
+        (group_status("NOTPROVIDED", "RJCT", "DU01"), "AC01 DU01"),
         (group_status("A", "PART") + group_status("A", "RJCT", "DU01"), "AC01"),
+        (group_status("A", "PART") + group_status("B", "RJCT", "DU01"), "AC01"),
+        (group_status("A", "RJCT", "DU01") + group_status("NOTPROVIDED", "ACSC"), "AC01 DU01"),
     ],
 )  # fmt: skip
 def test_a_transaction_with_a_reason_gets_only_that_of_its_own_rejected_group(groups: str, reason: str) -> None:

@@ -127,19 +127,20 @@ def _entry(table: Table, line: Line, places: Places) -> Entry:
     return entry if entry.reference else replace(entry, reference=entry.digest[:8])
 
 
-def _unnumbered(text: str) -> str:
-    return _NUMBERING.sub(";", text) if _FIRST_NUMBER.match(text) else text  # "23. June 1984" is not numbered.
-
-
 def _parts(text: str) -> list[str]:
-    parts = (part.strip(f" ,{_BREAK}") for part in _LISTED.split(_unnumbered(text)))
+    if _FIRST_NUMBER.match(text):  # "23. June 1984" is not numbered.
+        text = _NUMBERING.sub(";", text)
+    parts = (part.strip(f" ,{_BREAK}") for part in _LISTED.split(text))
     return [part for part in parts if spellings(part) - _UNKNOWN]
 
 
 def _names(text: str) -> list[str]:
     """Split a list of names. A comma separates them too, except in a name such as "Okello, Brian"."""
     found = []
-    lists = (_BETWEEN_NAMES.sub(";", one).replace(" / ", ";") for one in _LABEL.split(_unnumbered(text)))
+    pieces = _LABEL.split(text)
+    first = next((at for at, one in enumerate(pieces) if _FIRST_NUMBER.match(one)), len(pieces))
+    pieces[first:] = [_NUMBERING.sub(";", one) for one in pieces[first:]]  # The numbers go on after a label.
+    lists = (_BETWEEN_NAMES.sub(";", one).replace(" / ", ";") for one in pieces)
     for part in chain.from_iterable(map(_parts, lists)):
         lines = [one.strip(" ,") for one in part.split(_BREAK)]
         if len(lines) > 1 and any(len(one.split()) == 1 for one in lines):  # It may be one name that was wrapped.

@@ -67,6 +67,8 @@ def test_a_second_sheet_is_not_left_out_unless_the_user_chooses(tmp_path):
         "Salim Mwachengula also known as Abu Zarkesh,Alias: Tom Olwenyi",
         "Salim Mwachengula a.k.a.: Abu Zarkesh,Also known as: Tom Olwenyi",
         "Salim Mwachengula,1. Salim Mwachengula 2. Alias: Abu Zarkesh 3. Tom Olwenyi",
+        "Salim Mwachengula,Alias: 1. Salim Mwachengula 2. Alias: Abu Zarkesh 3. Tom Olwenyi",
+        "Salim Mwachengula,Good quality a.k.a.: a) Salim Mwachengula also known as: Abu Zarkesh b) Tom Olwenyi",
     ],
 )
 def test_a_label_is_not_part_of_an_alias(tmp_path, row):

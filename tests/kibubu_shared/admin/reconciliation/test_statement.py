@@ -148,6 +148,10 @@ def test_a_summary_may_name_its_account(description):
     assert read(f"{HEAD},to,description\n{DAY},,500,0100200300,{description}\n") == []
 
 
+def test_a_total_is_skipped_although_it_has_no_reference():
+    assert read("date,reference,credit,to,description\nTotal,NOTPROVIDED,500,0100200300,\n") == []
+
+
 @pytest.mark.parametrize("party", ["254712000001", "Barasa Wamulitse"])
 @pytest.mark.parametrize("description", ["School fees", "Balance of rent", "Total Kenya Ltd"])
 def test_a_payers_description_does_not_hide_a_credit_without_a_reference(party, description):
