@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests import lanes
+from tests.turns import TURNS, in_turns
 
 RUN = Path(__file__).parents[1] / "run"
 
@@ -45,3 +46,15 @@ def test_the_days_of_one_database_go_to_one_worker():
 @pytest.mark.parametrize("status", [1, 139])
 def test_a_failure_or_a_crash_fails_the_run(tmp_path, lane, status):
     assert run(tmp_path, lane, status) == 1
+
+
+def running_on(turn, count, monkeypatch):
+    monkeypatch.setenv("TESTS_TURN", str(turn))
+    return [one.values[0] for one in in_turns(range(count)) if not one.marks[0].args[0]]
+
+
+@pytest.mark.parametrize("count", [1, 2, 3, 4, 7])
+def test_every_variant_has_a_turn_and_every_turn_has_a_variant(count, monkeypatch):
+    turns = [running_on(turn, count, monkeypatch) for turn in range(min(count, TURNS))]
+    assert all(turns)
+    assert sorted(itertools.chain(*turns)) == running_on("", count, monkeypatch) == [*range(count)]

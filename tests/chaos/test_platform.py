@@ -16,6 +16,7 @@ from cluster.chaos.scenarios import forbidden
 from kibubu_shared.admin.layout import Layout
 from tests.simulation.platform.people import HOUR_NS
 from tests.simulation.platform.real_cluster import SharedClock, run
+from tests.turns import on_turn
 
 SEED = 7
 
@@ -44,6 +45,7 @@ def test_products_keep_every_invariant_when_the_leader_is_killed(home):
 @pytest.mark.long
 @pytest.mark.cluster
 @pytest.mark.timeout(400)
+@on_turn(1)
 def test_fault_planted_in_the_nodes_is_found(home):
     problems = run(Layout(home=home, port_base=0), SEED, 0, canary="operator_lifts_legal_freeze")["problems"]
     assert "during a legal freeze" in problems[0]

@@ -17,6 +17,7 @@ from cluster.chaos.saved_run import load
 from cluster.chaos.scenarios import TOUR, FaultPlan, forbidden, scenarios
 from cluster.chaos.testbed import open_testbed
 from kibubu_shared.admin.layout import Layout
+from tests.turns import on_turn
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(400)]
 ROOT = Path(__file__).resolve().parents[2]
@@ -34,8 +35,9 @@ class Tour:
 def tour(tmp_path_factory: pytest.TempPathFactory) -> Tour:
     home = tmp_path_factory.mktemp("tour")
     command = [Path(sys.executable).with_name("kibubu"), "chaos", "--scenario", "tour", "--seconds", "8"]
+    load = ["--think-ms", "80"]  # The default fills two slow processors, so a restarted node needs long to catch up.
     done = subprocess.run(
-        [*command, "--output", home / "results"], cwd=ROOT, capture_output=True, text=True, check=False,
+        [*command, *load, "--output", home / "results"], cwd=ROOT, capture_output=True, text=True, check=False,
         env={"KIBUBU_HOME": str(home), "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},
     )  # fmt: skip
     assert (home / "results").is_dir(), done.stdout + done.stderr
@@ -93,6 +95,7 @@ def judged_again(file: Path) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.skipif(bool(forbidden(("shim", "volumes"))), reason="; ".join(forbidden(("shim", "volumes"))))
+@on_turn(1)
 def test_disks_that_lie_about_syncs_are_found(tmp_path: Path) -> None:
     """The canary: acknowledged transfers are gone on all nodes, and the chaos run must report it."""
     (lying,) = scenarios()["lying-disks"].faults

@@ -29,6 +29,7 @@ from kibubu_shared.admin.layout import NODE_IDS, REVIEW, SMS, Layout, free_port_
 from kibubu_shared.admin.nodes.health import node_status
 from tests.cluster.command import kibubu, result_of
 from tests.cluster.phone import dial, wait_for
+from tests.turns import on_turn
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(900)]
 
@@ -302,6 +303,7 @@ def test_details_are_in_no_file_and_an_erasure_survives_a_restore(operator: Oper
     assert found_in([layout.home, backups], BY_API.details) == set()
 
 
+@on_turn(1)
 def test_the_search_finds_the_details_without_a_master_key(operator: Operator, monkeypatch: pytest.MonkeyPatch) -> None:
     with_key = config_files.node_config
     monkeypatch.setattr(config_files, "node_config", lambda *given: re.sub("master_key_file.*", "", with_key(*given)))

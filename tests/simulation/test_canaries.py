@@ -21,6 +21,7 @@ from tests.simulation.canaries import CORES, NAMES, switched_on
 from tests.simulation.disk import SimDisk
 from tests.simulation.plan import make_plan
 from tests.simulation.run import run_plan
+from tests.turns import in_turns
 
 # canary -> profile of the schedules, and one that finds it. Where that finds nothing any more, all are
 # searched, and the test prints which it was.
@@ -91,7 +92,7 @@ def violations_without_a_bug(seed: int, profile: str) -> list[str]:
 
 
 @pytest.mark.timeout(1_800)
-@pytest.mark.parametrize("name", BY_RANDOM_SCHEDULES)
+@pytest.mark.parametrize("name", in_turns(BY_RANDOM_SCHEDULES))
 @pytest.mark.long
 @pytest.mark.unhurried
 def test_random_schedules_find_it(name: str) -> None:

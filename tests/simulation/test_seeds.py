@@ -15,6 +15,7 @@ from tests.simulation.plan import make_plan
 from tests.simulation.points import POINTS
 from tests.simulation.profiles import FAULT_KINDS
 from tests.simulation.run import Summary, run_many, run_seed
+from tests.turns import on_turn
 
 ROOT = Path(__file__).resolve().parents[2]
 FIXED_SEEDS = range(1, 261)  # it takes about 250 to die at three quarters of the crash points
@@ -117,6 +118,7 @@ def test_other_seeds_have_other_traces() -> None:
 
 @pytest.mark.long
 @pytest.mark.unhurried
+@on_turn(0)
 def test_failing_seed_is_shrunk_and_can_be_repeated() -> None:
     found = simulate("--seeds", "20", "--jobs", "1", "--canary", "commit_when_appended")
     assert found.returncode == 1

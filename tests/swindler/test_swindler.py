@@ -17,6 +17,7 @@ from tests.swindler.acts import parse, text_of
 from tests.swindler.canaries import CANARIES, cancelled_orders_pay
 from tests.swindler.country import Country
 from tests.swindler.search import Played, Search, play_all
+from tests.turns import in_turns
 
 pytestmark = [pytest.mark.long, pytest.mark.unhurried]
 SECONDS, CANARY_SECONDS = 12, 30  # the canaries need one to ten of them
@@ -65,7 +66,7 @@ def test_it_finds_a_payment_after_a_cancellation() -> None:
     assert (played.kind, "order" in played.sort[1]) == ("cheated", True)
 
 
-@pytest.mark.parametrize("name", CANARIES)
+@pytest.mark.parametrize("name", in_turns(CANARIES))
 def test_it_finds_what_is_known(name: str) -> None:
     fault, kind, part = CANARIES[name]
 

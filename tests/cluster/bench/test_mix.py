@@ -16,12 +16,14 @@ from cluster.bench.mix import MixPlan, MixResult, measure_mix
 from cluster.bench.run import WrongBooksError
 from cluster.harness.temporary_cluster import temporary_cluster
 from kibubu_shared.admin.layout import Layout
+from tests.turns import on_turn
 
 
 @pytest.mark.cluster
 @pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(("terms", "node_roles"), [((1, 1), {"leader", "followers"}), ((1, 2), {"nodes"})])
+@on_turn(3)
 def test_every_kind_is_paid_and_every_process_is_measured(tmp_path, monkeypatch, terms, node_roles):
     read_term = mix._term
     monkeypatch.setattr(mix, "_term", Mock(side_effect=terms))
@@ -38,6 +40,7 @@ def test_every_kind_is_paid_and_every_process_is_measured(tmp_path, monkeypatch,
 @pytest.mark.long
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(("is_counted", "message"), [(False, "payers were debited"), (True, "provider received")])
+@on_turn(3)
 def test_a_doubled_payment_fails_the_run(tmp_path, monkeypatch, is_counted, message):
     pay = mix._pay_until_known
 

@@ -10,8 +10,9 @@ from cluster.bench.outgoing import measure_outgoing
 from cluster.bench.workloads import Timing
 from cluster.harness.temporary_cluster import temporary_cluster
 from kibubu_shared.admin.layout import Layout
+from tests.turns import on_turn
 
-pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.timeout(600), on_turn(0)]
 
 
 def test_payments_are_charged_while_another_provider_hangs(tmp_path: Path) -> None:

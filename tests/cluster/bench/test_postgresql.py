@@ -22,8 +22,9 @@ from cluster.bench.workloads import Workload
 from cluster.packages import ensure_packages
 from kibubu_client.records import TRANSFER
 from tests.cluster.bench.conftest import Make
+from tests.turns import on_turn
 
-pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(180), on_turn(0)]
 ACCOUNTS = 50
 
 

@@ -30,8 +30,9 @@ from kibubu_shared.admin.nodes.health import find_leader, is_serving, node_statu
 from kibubu_shared.admin.nodes.services import start_service
 from tests.cluster.bench.stand_in import StandIn
 from tests.cluster.phone import wait_for
+from tests.turns import on_turn
 
-pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(240), on_turn(2)]
 STORED = 8_000
 WANTED = [
     Workload("transfers", 1, 8),

@@ -20,6 +20,7 @@ from kibubu_shared.admin.calls import operator_caller
 from kibubu_shared.admin.layout import EDGE, PROJECT_ROOT, Layout, free_port_base
 from tests.cluster.command import kibubu, result_of
 from tests.cluster.phone import balance_minor, dial, wait_for
+from tests.turns import in_turns
 from ussd_edge.catalogues import MENU_DOMAIN, load_catalogue
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(400)]
@@ -42,7 +43,7 @@ def layout(tmp_path, monkeypatch):
 # The charges are those of the send and the bill, with taxes, worked out by hand from each tariff.
 @pytest.mark.parametrize(
     ("country", "language", "id_number", "charges_minor"),
-    [
+    in_turns([
         ("KE", "en", "23456789", 700 + 500),
         ("TZ", "sw", "19901231-12345-00001-23", 4_000),
         ("UG", "en", "CF90012345ABCD", 500),
@@ -50,8 +51,8 @@ def layout(tmp_path, monkeypatch):
         ("NG", "en", "01234567890", 1_000 + 75),
         ("SN", "fr", "2 751 1990 01234", 10 + 5),
         ("ET", "en", "123456789012", 240),
-    ],
-)
+    ]),
+)  # fmt: skip
 def test_from_init_to_a_statement(layout, monkeypatch, country, language, id_number, charges_minor):
     documented = re.search(rf"^kibubu (init --country {country} .*)", MANUAL, re.MULTILINE)
     kibubu(layout, *shlex.split(documented[1] if documented else f"init --country {country} --brand 'Acme Cash'"))

@@ -28,6 +28,7 @@ from tests.cluster.phone import avoid_midnight, wait_for
 from tests.console.client import Client
 from tests.console.conftest import database_table
 from tests.console.days.desk import AXE, Desk, provide_axe
+from tests.turns import in_turns
 
 WORKER_AT_ONCE = "\n[compliance]\nstart_delay_s = 0\n"
 _numbers = itertools.count(1)
@@ -100,7 +101,7 @@ def ensure_worker(layout):
         restart_console(layout)
 
 
-@pytest.fixture(scope="package", params=["sqlite", "postgresql"])
+@pytest.fixture(scope="package", params=in_turns(["sqlite", "postgresql"]))
 def town(request, tmp_path_factory):
     """Every day runs on both databases (`-k sqlite` selects one). Each has its own ledger, because a day uses up names
     and references."""

@@ -16,6 +16,7 @@ from tests.simulation.platform.workloads.rails import FATES
 from tests.simulation.profiles import PLATFORM
 from tests.simulation.run import run_many, run_seed
 from tests.simulation.test_seeds import ROOT, fresh_seeds, simulate
+from tests.turns import in_turns
 
 FIXED_SEEDS, FRESH_SEEDS_COUNT = range(1, 21), 5
 TAXED_SEEDS = (22, 23, 25)  # Their tariff has percentages and taxes, and customer protection is on.
@@ -93,7 +94,7 @@ def test_seeds_derived_from_the_source_keep_every_invariant():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", FAULTS)
+@pytest.mark.parametrize("name", in_turns(FAULTS))
 def test_planted_fault_is_found(name):
     seeds = sorted(SEEDS, key=lambda seed: name not in FINDS.get(seed, ()))
     found = next(filter(None, (run_seed(seed, name, PLATFORM).violations for seed in seeds)), [])

@@ -17,6 +17,7 @@ from pathlib import Path
 import pytest
 
 from cluster.home import cache_folder
+from tests.turns import in_turns
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, pytest.mark.timeout(1_200)]
 FOLDER = Path(__file__).resolve().parent
@@ -46,7 +47,7 @@ def installed(name: str) -> Path:
     return folder / "node_modules"
 
 
-@pytest.mark.parametrize("name", PACKAGES)
+@pytest.mark.parametrize("name", in_turns(PACKAGES))
 def test_transfers_complete_with(name: str, tmp_path: Path) -> None:
     if missing := [one for one in ("node", "npm", "unshare", "ip", "redis-server", "openssl") if not shutil.which(one)]:
         pytest.skip(f"{', '.join(missing)} must be installed")

@@ -21,6 +21,7 @@ from node.service.payments.stages.intake import order_of
 from tests.service.one_node import PIN
 from tests.service.products.overdraft.lending import DAY_S, terms_for
 from tests.service.town import Town
+from tests.turns import on_turn
 
 LIMIT_MINOR, LENDER_MINOR, DEARER_FROM_DAY = 400_000, 10**10, 40
 BANDS = [(100, 0, 0), (500, 300, 3), (1_000, 600, 3), (1_500, 2_160, 0), (2_500, 2_400, 0), (10**9, 3_000, 0)]
@@ -67,7 +68,8 @@ class Customer:
 
 
 @pytest.mark.parametrize(
-    ("count", "days"), [(25, 100), pytest.param(1_000, 365, marks=[pytest.mark.long, pytest.mark.timeout(900)])]
+    ("count", "days"),
+    [(25, 100), pytest.param(1_000, 365, marks=[pytest.mark.long, pytest.mark.timeout(900), on_turn(1)])],
 )
 async def test_every_fee_and_debt_matches_a_plain_calculation(tmp_path: Path, count: int, days: int) -> None:
     town, rng = Town(tmp_path), random.Random(41)
