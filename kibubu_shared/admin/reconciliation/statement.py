@@ -180,7 +180,7 @@ class _Reader:
             return
         ours = OUR_ID.fullmatch(text["payment_id"])
         # A payer who gives no reference may still write "School fees" or "Balance of rent".
-        is_from_payer = is_incoming and text["party"] and "NOTPROVIDED" in row.cells and values.is_date(text["date"])
+        is_from_payer = is_incoming and text["party"] and "NOTPROVIDED" in row.cells and not _is_summary(text["date"])
         words = [text["type"]] if is_from_payer else row.cells
         if not ours and self._is_no_payment(words, text, amount, is_incoming):
             return

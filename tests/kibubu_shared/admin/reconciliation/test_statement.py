@@ -152,6 +152,12 @@ def test_a_total_is_skipped_although_it_has_no_reference():
     assert read("date,reference,credit,to,description\nTotal,NOTPROVIDED,500,0100200300,\n") == []
 
 
+@pytest.mark.parametrize("day", ["31/02/2026", "########"])
+def test_a_wrong_date_does_not_hide_a_credit_without_a_reference(day):
+    with pytest.raises(TableError, match="line 2"):
+        read(f"date,reference,credit,to,description\n{day},NOTPROVIDED,500,254712000001,Balance of rent\n")
+
+
 @pytest.mark.parametrize("party", ["254712000001", "Barasa Wamulitse"])
 @pytest.mark.parametrize("description", ["School fees", "Balance of rent", "Total Kenya Ltd"])
 def test_a_payers_description_does_not_hide_a_credit_without_a_reference(party, description):
