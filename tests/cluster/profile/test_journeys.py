@@ -41,18 +41,18 @@ def layout(tmp_path, monkeypatch):
 
 
 # The charges are those of the send and the bill, with taxes, worked out by hand from each tariff.
-@pytest.mark.parametrize(
-    ("country", "language", "id_number", "charges_minor"),
-    in_turns([
-        ("KE", "en", "23456789", 700 + 500),
-        ("TZ", "sw", "19901231-12345-00001-23", 4_000),
-        ("UG", "en", "CF90012345ABCD", 500),
-        ("GH", "en", "GHA-123456789-0", 15),
-        ("NG", "en", "01234567890", 1_000 + 75),
-        ("SN", "fr", "2 751 1990 01234", 10 + 5),
-        ("ET", "en", "123456789012", 240),
-    ]),
-)  # fmt: skip
+COUNTRIES = [
+    ("KE", "en", "23456789", 700 + 500),
+    ("TZ", "sw", "19901231-12345-00001-23", 4_000),
+    ("UG", "en", "CF90012345ABCD", 500),
+    ("GH", "en", "GHA-123456789-0", 15),
+    ("NG", "en", "01234567890", 1_000 + 75),
+    ("SN", "fr", "2 751 1990 01234", 10 + 5),
+]
+ETHIOPIA = ("ET", "en", "123456789012", 240)  # It runs on every turn, because it also checks a refused profile.
+
+
+@pytest.mark.parametrize(("country", "language", "id_number", "charges_minor"), [*in_turns(COUNTRIES), ETHIOPIA])
 def test_from_init_to_a_statement(layout, monkeypatch, country, language, id_number, charges_minor):
     documented = re.search(rf"^kibubu (init --country {country} .*)", MANUAL, re.MULTILINE)
     kibubu(layout, *shlex.split(documented[1] if documented else f"init --country {country} --brand 'Acme Cash'"))

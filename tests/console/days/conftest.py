@@ -103,8 +103,8 @@ def ensure_worker(layout):
 
 @pytest.fixture(scope="package", params=in_turns(["sqlite", "postgresql"]))
 def town(request, tmp_path_factory):
-    """Every day runs on both databases (`-k sqlite` selects one). Each has its own ledger, because a day uses up names
-    and references."""
+    """Every day runs on both databases, which take turns in CI (`-k sqlite` selects one). Each has its own ledger,
+    because a day uses up names and references."""
     layout = Layout(home=tmp_path_factory.mktemp("console"), port_base=free_port_base())
     opened = ExitStack()
     try:
