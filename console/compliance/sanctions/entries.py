@@ -23,6 +23,8 @@ _WHOLE_ID_CHARACTERS_MIN = 7  # A shorter group is only a part of a number.
 _ANNOTATION = re.compile(r"(?i)^(?:(?:id|no|[a-z]{4,})[ .:#]+)+|\([a-z][^()]*\)")  # such as "ID No." or "(Kenya)"
 PHONE_DIGITS_MIN, _PHONE_DIGITS_MAX = 8, 15
 _PHONE = re.compile(r"[0-9][0-9 ().\u2010-\u2015-]*")
+# A note such as "(2019)" or "(2017-2019)" follows a whole number, unlike an area code in brackets.
+_PHONE_WITH_YEAR = re.compile(rf"((?:[0-9][ .)\u2010-\u2015-]{{0,3}}){{{PHONE_DIGITS_MIN}}})\({_YEAR}[^()]*\)?")
 
 
 class Born(msgspec.Struct, frozen=True, order=True):
@@ -94,7 +96,8 @@ def _numbers_in(text: str) -> list[str]:
 def phones_in(text: str) -> list[str]:
     """Return the digits of each phone number in a text. A list does not say in which country a number is dialled."""
     found = []
-    for run in _PHONE.findall(unicodedata.normalize("NFKC", text).replace("(0)", "")):
+    text = unicodedata.normalize("NFKC", text).replace("(0)", "")
+    for run in _PHONE.findall(_PHONE_WITH_YEAR.sub(r"\1;", text)):
         groups = re.findall("[0-9]+", run)
         is_several = len("".join(groups).lstrip("0")) > _PHONE_DIGITS_MAX
         found.append("")

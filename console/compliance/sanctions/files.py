@@ -30,7 +30,9 @@ from kibubu_shared.tables.table import AS_FOUND, Line, ReadOptions, read_lines
 OFAC = "OFAC"
 NOT_ACCOUNT_HOLDERS = ("vessel", "aircraft")
 ID_WORDS = re.compile(
-    r"Passport|\bID\b|Identi|Cedula|Licen[cs]e|Refugee|Voter|Residen|Travel Doc|SSN|National No", re.IGNORECASE
+    r"Passport|\bID\b|Identi|Cedula|Licen[cs]e|Refugee|Voter|Residen|Travel Doc|SSN|National No|Birth Certificate"
+    r"|Citizen's Card|Electoral Registry|Personal Numerical Code|D\.N\.I\.|N\.I\.E\.|C\.U\.R\.P\.|C\.U\.I\.",
+    re.IGNORECASE,
 )
 PHONE = re.compile(r"\b(?:(?:tele)?phone|tel|mobile)\b(?: numbers?| no)?[.: ]*([0-9+(][0-9+() .,/-]*)", re.IGNORECASE)
 _EMPTY, _SDN_COLUMNS, _ALT_COLUMNS = "-0-", 12, 5

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from cluster.commands.compliance import sanctions
 from console import maintenance
 from console.compliance.sanctions import lists
-from console.compliance.sanctions.entries import Born, Entry, SanctionsList, make_entry, read_born, years
+from console.compliance.sanctions.entries import Born, Entry, SanctionsList, make_entry, phones_in, read_born, years
 from console.compliance.sanctions.files import read_list
 from console.records import Records
 from kibubu_shared.tables.problems import TableError
@@ -86,6 +86,25 @@ def test_a_label_is_not_part_of_an_alias(tmp_path, row):
 )  # fmt: skip
 def test_a_note_is_not_part_of_an_id_number(text, number):
     assert number in make_entry("1", "Salim Mwachengula", is_person=True, id_numbers=[text]).id_numbers
+
+
+@pytest.mark.parametrize("note", ["(2019)", "(2017-2019)", "(2019, Nairobi)", "(2019"])
+@pytest.mark.parametrize("number", ["+254 733 100004", "(0722) 100-005", "+1 (2025) 550 143"])
+def test_a_year_is_not_part_of_a_phone_number(number, note):
+    (digits,) = phones_in(number)
+    assert len(digits) >= 9
+    assert phones_in(f"{number} {note}") == [digits]
+    assert phones_in(f"{number} (2019) 0711 100006 {note}") == [digits, "711100006"]
+
+
+@pytest.mark.parametrize(
+    "kind", ["D.N.I.", "C.U.R.P.", "C.U.I.T.", "Birth Certificate Number", "Electoral Registry No."]
+)
+def test_ofac_documents_of_other_kinds_are_read_in_both_formats(tmp_path, kind):
+    for name in ("sdn.csv", "alt.csv", "sdn.xml"):
+        (tmp_path / name).write_text((SAMPLES / name).read_text().replace("Passport", kind))
+    for names in (["sdn.csv", "alt.csv"], ["sdn.xml"]):
+        assert read_list([tmp_path / one for one in names])[0].entries[0].id_numbers == ("ZK4471902",)
 
 
 def test_ofac_gives_the_same_entries_in_each_format(tmp_path):
