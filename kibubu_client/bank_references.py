@@ -18,6 +18,7 @@ _LOOK_ALIKES = str.maketrans(
     "ABEKMHOPCTYXSIJABEZHIKMNOPTYX",
 )
 _FILLERS = "\u115f\u1160"  # Unicode counts these invisible characters as letters.
+_PLACEHOLDER = re.compile(r"0*|NA|NONE|NULL|NON?REF|NOT(PROVIDED|AVAILABLE)|UNKNOWN")  # in the normal form
 CHEQUE, REVERSAL = "cheque", "reversal"
 # Words of a line's text, and the transaction codes of ISO 20022 and MT940
 _KINDS = {
@@ -45,14 +46,20 @@ def normalise(reference: str) -> str:
     return start + hashlib.sha256(whole).hexdigest()[:_HASH_DIGITS].upper()
 
 
+def bank_key(reference: str) -> str:
+    """Return the normal form of a bank's own reference, or "" if the bank has only filled the field, as with N/A."""
+    return "" if _PLACEHOLDER.fullmatch(key := normalise(reference)) else key
+
+
 def references_of_parts(entry_reference: str, own_references: Sequence[str]) -> list[str]:
     """Return the reference of each payment in a batch entry: its own if all are distinct, or else one by position.
 
     The connector and the console must agree on these, or a notified deposit could be issued again from the statement.
     """
-    if len({*map(normalise, own_references)} - {"", normalise(entry_reference)}) == len(own_references):
+    entry_key = bank_key(entry_reference)
+    if len({*map(bank_key, own_references)} - {"", entry_key}) == len(own_references):
         return [*own_references]
-    return [entry_reference and f"{entry_reference}/part {number}" for number in range(1, len(own_references) + 1)]
+    return [entry_key and f"{entry_reference}/part {number}" for number in range(1, len(own_references) + 1)]
 
 
 def is_same_account(one: str, other: str) -> bool:

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 import xmlschema
 from kibubu.rails.v1 import rails_pb2 as pb
+from kibubu.staff.v1 import staff_pb2
 
 from connectors.adapters.iso20022 import Iso20022, Iso20022Table
 from connectors.iso20022 import reading
@@ -359,3 +360,10 @@ def test_too_many_entries_are_refused() -> None:
 def test_a_mistake_in_the_settings_is_refused(changes: dict[str, Any], message: str) -> None:
     with pytest.raises(ConfigError, match=message):
         Iso20022Table(**{"url": TABLE.url, "own_id": KIBUBU_ID, "partner_id": BANK_ID} | changes).load("bank")
+
+
+def test_deposits_whose_bank_reference_is_a_placeholder_are_distinct_and_held():
+    entries = entry("N/A", "7", detail("7", "123456")), entry("0", "14", *[detail("7", "123456")] * 2)
+    deposits, _ = read_deposits(parse(notification(*entries, *entries)), [TRUST_ACCOUNT])
+    assert len({one.incoming.reference for one in deposits}) == 6
+    assert {one.incoming.bank_line.doubt for one in deposits} == {staff_pb2.DOUBT_NO_BANK_REFERENCE}

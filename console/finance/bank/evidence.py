@@ -25,7 +25,7 @@ from console.finance.bank.merging import references_of
 from console.finance.bank.scope import Scope
 from console.languages import N_
 from console.limits import ROWS_SHOWN_MAX, SUGGESTION_DAYS_MAX
-from kibubu_client.bank_references import CHEQUE, REVERSAL, kind_of_line, normalise
+from kibubu_client.bank_references import CHEQUE, REVERSAL, bank_key, kind_of_line, normalise
 
 FOUND, DIFFERS, TAKEN, MISSING = "found", "differs", "taken", "missing"
 REVERSED, NOT_DUE = "reversed", "not_due"
@@ -90,12 +90,10 @@ class BankEvidence:
             return Evidence(FOUND, [line])
         c, keys = bank_lines.c, references_of(line)
         is_alike = sa.func.abs(c.amount_minor).in_([line.amount_minor, self._batch_minor(line)])
-        later = self._lines(c.bank_account == line.bank_account, c.day >= line.day, is_alike)
-        debits = [one for one in later if one.amount_minor < 0]
+        near = self._lines(c.bank_account == line.bank_account, c.day >= line.day - _NEAR, is_alike)
+        debits = [one for one in near if one.amount_minor < 0 and one.day >= line.day]
         named = [one for one in debits if keys & references_of(one)]
-        certain = [one for one in named if _kind(one) == REVERSAL or one.bank_reference == line.bank_reference != ""]
-        # A cheque that is presented again has more credits than reversals.
-        if certain and len(certain) >= sum(one.amount_minor > 0 and bool(keys & references_of(one)) for one in later):
+        if certain := _certain_reversals(line, named, [one for one in near if one.amount_minor > 0]):
             return Evidence(REVERSED, [line], certain)
         possible = [one for one in debits if one in named or _kind(one) or not (one.settlement or one.used_for)]
         is_due = (line.value_day or line.day) <= self._scope.today
@@ -138,7 +136,7 @@ class BankEvidence:
     @staticmethod
     def _has(line: Line, key: str) -> bool:
         """Return whether the key is the bank's reference of the line, or another whole, distinctive reference."""
-        if key == normalise(line.bank_reference):
+        if key == bank_key(line.bank_reference):
             return True
         is_whole = key in matching.whole_references(line_of(line))
         return is_whole and matching.is_distinctive(key, line.day, line.amount_minor)
@@ -187,7 +185,7 @@ class BankEvidence:
         return f"LINE{hashlib.sha256(identity.encode()).hexdigest()[:16].upper()}"
 
     def _is_named_by_bank(self, line: Line) -> bool:
-        c, key = bank_lines.c, normalise(line.bank_reference)
+        c, key = bank_lines.c, bank_key(line.bank_reference)
         if not key or line.used_for:
             return bool(key) and line.used_for == key
         is_earlier = (c.bank_reference == line.bank_reference) & (c.number < line.number)
@@ -268,6 +266,24 @@ class BankEvidence:
         with self._scope.transaction() as db:
             unused = bank_lines.update().where(bank_lines.c.number.in_(numbers), bank_lines.c.used_for == "")
             db.execute(unused.values(used_for=FOR_INTEREST + key))
+
+
+def _certain_reversals(line: Line, debits: Iterable[Line], deposits: Iterable[Line]) -> list[Line]:
+    """Return those of the debits that certainly take a deposit back. Each of them shares a reference with it.
+
+    A debit that shares further references with another of the equal deposits is for that deposit.
+    """
+    keys, own, certain, rivals = references_of(line), bank_key(line.bank_reference), [], set[int]()
+    debits = [one for one in debits if _kind(one) == REVERSAL or bank_key(one.bank_reference) == own != ""]
+    keyed = [(one, references_of(one)) for one in deposits if debits]
+    for debit in debits:
+        named = references_of(debit)
+        shared, others = named & keys, [(one, named & theirs) for one, theirs in keyed if keys & theirs]
+        if not any(theirs > shared and one.day <= debit.day for one, theirs in others):
+            certain.append(debit)
+            rivals |= {one.number for one, theirs in others if one.day >= line.day and not theirs < shared}
+    # A cheque that is presented again has more credits than reversals.
+    return certain if len(certain) >= len(rivals) else []
 
 
 def _kind(line: Line) -> str:

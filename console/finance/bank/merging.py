@@ -17,7 +17,7 @@ import sqlalchemy as sa
 
 from console.finance.bank.matching import Item, distinctive_references
 from console.finance.bank.statement import BankLine, Statement
-from kibubu_client.bank_references import normalise
+from kibubu_client.bank_references import bank_key
 from kibubu_shared.admin.money import money
 from kibubu_shared.tables.problems import TableError
 
@@ -41,18 +41,19 @@ class BankAccount:
 
 
 def joined(
-    account: BankAccount, known: Movements, moved_minor: int, statement: Statement
+    account: BankAccount, known: Movements, moved_minor: int, statement: Statement, is_no_repeat: bool = False
 ) -> tuple[BankAccount, list[BankLine]]:
     """Return the account merged with the statement, and the new lines.
 
     `known` holds the account's lines within the statement's dates, and `moved_minor` is the sum of its lines up to the
-    end of the statement's first day. Raises TableError.
+    end of the statement's first day. `is_no_repeat` is the result of `are_different`. Raises TableError.
     """
     own: Movements = Counter(line[:2] for line in statement.lines)
     days = min(account.first_day, statement.first_day), max(account.last_day, statement.last_day)
-    if _follows(account, known, statement, own):
+    rivals = Movements() if is_no_repeat else known
+    if _follows(account, rivals, statement, own):
         return BankAccount(account.name, *days, account.opening_minor, statement.closing_minor), statement.lines
-    if _precedes(account, known, statement, own):
+    if _precedes(account, rivals, statement, own):
         return BankAccount(account.name, *days, statement.opening_minor, account.closing_minor), statement.lines
     lacking, new = known - own, _beyond(known, statement.lines)
     for day, amount_minor in sorted(lacking):
@@ -78,6 +79,26 @@ def joined(
     raise TableError(_why_not(account, statement))
 
 
+def are_different(stored: Sequence[BankLine], lines: Sequence[BankLine]) -> bool:
+    """Return whether lines are certainly no repeat of stored ones, although some have the same date and amount.
+
+    One format must give every line its own bank reference. The words must differ too, in case the bank numbers the
+    lines of each download again.
+    """
+    known, own = ({bank_key(one.bank_reference) for one in side} for side in (stored, lines))
+    if "" in known | own or known & own or len({one.is_iso for one in (*stored, *lines)}) > 1:
+        return False
+    stored_words, own_words = _words_by_movement(stored), _words_by_movement(lines)
+    return any(words.isdisjoint(own_words[key]) for key, words in stored_words.items() if key in own_words)
+
+
+def _words_by_movement(lines: Iterable[BankLine]) -> dict[tuple[date, int], set[frozenset[str]]]:
+    found = defaultdict(set)
+    for line in lines:
+        found[line[:2]].add(frozenset(f"{line.reference} {line.text}".split()).difference(line.bank_reference.split()))
+    return found
+
+
 def recognised(stored: Mapping[int, BankLine], lines: Sequence[BankLine]) -> dict[int, int]:
     """Return the place in `lines` of each stored line that is certainly there. All have one date and amount."""
     by_words, found = defaultdict(list), {}
@@ -101,7 +122,7 @@ def recognised(stored: Mapping[int, BankLine], lines: Sequence[BankLine]) -> dic
 def references_of(line: BankLine | sa.Row[Any]) -> set[str]:
     """Return the normalised references that can identify a line."""
     keys = distinctive_references(Item("", line.day, line.amount_minor, line.reference, line.text))
-    return keys | {normalise(line.bank_reference)} - {""}
+    return keys | {bank_key(line.bank_reference)} - {""}
 
 
 def _follows(account: BankAccount, known: Movements, statement: Statement, own: Movements) -> bool:

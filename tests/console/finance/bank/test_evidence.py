@@ -8,7 +8,7 @@ from connectors.iso20022.documents import parse
 from connectors.iso20022.reading import read_deposits
 from connectors.simulator.bank import TRUST_ACCOUNT
 from console.errors import RefusedError
-from console.finance.bank.evidence import DIFFERS, FOUND, MISSING, TAKEN, BankEvidence
+from console.finance.bank.evidence import DIFFERS, FOUND, MISSING, REVERSED, TAKEN, BankEvidence
 from kibubu_shared.admin.ids import new_id
 from tests.connectors.test_iso20022 import detail, entry, notification
 from tests.console.finance.bank import test_camt as camt
@@ -47,7 +47,7 @@ def test_a_line_with_two_references_is_used_under_one(bank):
 @pytest.mark.parametrize(
     ("reference", "of_payments"),
     [("B000123", [""]), ("77", [""]), ("", ["P1"]), ("B1", ["P1", "P2"]), ("B1", ["P1", ""]), ("B1", ["P1", "p-1"]),
-     ("B1", ["P1", "B1"])],
+     ("B1", ["P1", "B1"]), ("N/A", ["P1"]), ("B1", ["P1", "N/A"]), ("N/A", ["P1", "P2"])],
 )  # fmt: skip
 def test_float_from_a_line_has_the_reference_under_which_a_connector_issues_it(bank, reference, of_payments):
     details = [
@@ -159,3 +159,29 @@ def test_undoing_a_match_or_importing_again_does_not_hide_the_lines_float(bank):
     bank.checker.decide(bank.adjustments.remove(new_id(), "A", "Wrong name"), approve=True)
     bank.take(statement(0, (10, 500, "Cash"), name="B"))
     assert ids(evidence.similar_entries([evidence.line(2)])) == {"i"}
+
+
+@pytest.mark.parametrize("second_day", [1, 2])
+@pytest.mark.parametrize("names", [{"bank_reference": "FT26359"}, {"text": "Reversal of FT26359"}])
+def test_of_two_equal_deposits_the_one_that_the_debit_names_is_reversed(bank, names, second_day):
+    made = with_references(statement(0, (1, 500), (second_day, 500), (3, -500, "Reversal")), *["AGENT20001"] * 3)
+    first, second, debit = made.lines
+    lines = [
+        first._replace(bank_reference="FT26359"),
+        second._replace(bank_reference="FT26360"),
+        debit._replace(**names),
+    ]
+    bank.take(replace(made, lines=lines))
+    evidence = BankEvidence(bank.scope)
+    found = [evidence.of_line(evidence.line(number)) for number in (1, 2)]
+    assert [(one.verdict, len(one.reversals)) for one in found] == [(REVERSED, 1), (FOUND, 1)]
+
+
+@pytest.mark.parametrize("placeholder", ["N/A", "none", "NOT PROVIDED", "000000"])
+def test_a_placeholder_for_the_bank_reference_identifies_no_line(bank, placeholder):
+    made = with_references(statement(0, (1, 500), (2, -500)), "INV4471", "INV4472")
+    bank.take(replace(made, lines=[one._replace(bank_reference=placeholder) for one in made.lines]))
+    evidence = BankEvidence(bank.scope)
+    assert evidence.of_line(evidence.line(1)).verdict == FOUND
+    assert evidence.reference_of(evidence.line(1)) == "INV4471"
+    assert evidence.of_float(500, placeholder).verdict == MISSING
