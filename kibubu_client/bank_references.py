@@ -18,7 +18,8 @@ _LOOK_ALIKES = str.maketrans(
     "ABEKMHOPCTYXSIJABEZHIKMNOPTYX",
 )
 _FILLERS = "\u115f\u1160"  # Unicode counts these invisible characters as letters.
-_PLACEHOLDER = re.compile(r"0*|NA|NONE|NULL|NON?REF|NOT(PROVIDED|AVAILABLE)|UNKNOWN")  # in the normal form
+# In the normal form, and possibly with the ending that `references_of_parts` adds
+_PLACEHOLDER = re.compile(r"(0*|NA|NONE|NULL|NON?REF|NOT(PROVIDED|AVAILABLE)|UNKNOWN)(PART[0-9]+)?")
 CHEQUE, REVERSAL = "cheque", "reversal"
 # Words of a line's text, and the transaction codes of ISO 20022 and MT940
 _KINDS = {
@@ -47,7 +48,7 @@ def normalise(reference: str) -> str:
 
 
 def bank_key(reference: str) -> str:
-    """Return the normal form of a bank's own reference, or "" if the bank has only filled the field, as with N/A."""
+    """Return the normal form of a bank's own reference, or "" for a placeholder such as N/A."""
     return "" if _PLACEHOLDER.fullmatch(key := normalise(reference)) else key
 
 
@@ -56,10 +57,9 @@ def references_of_parts(entry_reference: str, own_references: Sequence[str]) -> 
 
     The connector and the console must agree on these, or a notified deposit could be issued again from the statement.
     """
-    entry_key = bank_key(entry_reference)
-    if len({*map(bank_key, own_references)} - {"", entry_key}) == len(own_references):
+    if len({*map(normalise, own_references)} - {"", normalise(entry_reference)}) == len(own_references):
         return [*own_references]
-    return [entry_key and f"{entry_reference}/part {number}" for number in range(1, len(own_references) + 1)]
+    return [entry_reference and f"{entry_reference}/part {number}" for number in range(1, len(own_references) + 1)]
 
 
 def is_same_account(one: str, other: str) -> bool:

@@ -306,14 +306,14 @@ def _lines(entry: Element, account: str, place: str) -> list[Deposit]:
         raise ValueError("BookgDt: must be a day such as 2027-01-31") from None
     kind, value_day = terms_of_entry(entry, day)
     kind = kind or kind_of_line(text_at(entry, "AddtlNtryInf"), *(one.text or "" for one in entry.iter("AddtlTxInf")))
-    found = _deposits(entry, _bank_reference(entry, "AcctSvcrRef"))
+    found = _deposits(entry, _reference(entry, "AcctSvcrRef"))
     line = staff_pb2.BankLine(
         bank_account=account, day=booked, value_day=str(value_day or ""), batch_minor=amount_minor * (len(found) > 1),
         doubt=_DOUBTS[kind],
     )  # fmt: skip
     for part, (incoming, _) in enumerate(found):
         incoming.bank_line.CopyFrom(line)
-        if not incoming.reference:
+        if not bank_references.bank_key(incoming.reference):
             digest = hashlib.sha256(f"{place} {part}".encode() + incoming.SerializeToString(deterministic=True))
             incoming.reference = f"NOREF{digest.hexdigest()[:16].upper()}"
             hold(incoming, staff_pb2.DOUBT_NO_BANK_REFERENCE)
@@ -336,7 +336,7 @@ def _deposits(entry: Element, reference: str) -> list[Deposit]:
         detail = details[0] if details else Element("none")
         is_batch = text_at(entry, "NtryDtls/Btch/NbOfTxs") not in ("", "1")
         is_whole = not is_batch and _money_of(detail) in ((0, ""), (amount_minor, currency))
-        reference = reference or _bank_reference(detail)
+        reference = reference or _reference(detail, "Refs/AcctSvcrRef")
         text = _payee_text(detail) or text_at(entry, "AddtlNtryInf")
         return [_deposit(detail, reference, amount_minor, currency, text if is_whole else "")]
     amounts = [*map(_money_of, details)]
@@ -344,7 +344,9 @@ def _deposits(entry: Element, reference: str) -> list[Deposit]:
     are_usable = all(minor and letters == currency for minor, letters in amounts)
     if not (are_alike and are_usable and sum(minor for minor, _ in amounts) == amount_minor):
         return [_deposit(Element("none"), reference, amount_minor, currency, "")]
-    references = bank_references.references_of_parts(reference, [*map(_bank_reference, details)])
+    references = bank_references.references_of_parts(
+        reference, [_reference(one, "Refs/AcctSvcrRef") for one in details]
+    )
     return [
         _deposit(one, own, minor, currency, _payee_text(one), reference)
         for one, own, (minor, _) in zip(details, references, amounts, strict=True)
@@ -368,11 +370,6 @@ def _money_of(detail: Element) -> tuple[int, str]:
 
 def _payee_text(detail: Element) -> str:
     return text_at(detail, "RmtInf/Strd/CdtrRefInf/Ref", "RmtInf/Ustrd", "AddtlTxInf")
-
-
-def _bank_reference(element: Element, path: str = "Refs/AcctSvcrRef") -> str:
-    text = _reference(element, path)
-    return text if bank_references.bank_key(text) else ""
 
 
 def _reference(element: Element, path: str) -> str:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import asdict, replace
 from datetime import date, timedelta
 from functools import cache
@@ -21,7 +21,7 @@ from console.database.engine import AnyRow
 from console.database.tables.bank import bank_accounts, bank_files, bank_lines, bank_statements
 from console.errors import not_found
 from console.finance.bank.matching import Item, distinctive_references
-from console.finance.bank.merging import BankAccount, are_different, joined, recognised
+from console.finance.bank.merging import BankAccount, joined, recognised
 from console.finance.bank.scope import Scope
 from console.finance.bank.statement import TEXT_CHARACTERS_MAX, BankLine, Statement
 from console.limits import MATCH_DAYS_MAX
@@ -152,15 +152,12 @@ class BankAccounts:
         days = {"first_day": statement.first_day, "last_complete_day": last_complete_day}
         seen = {"digest": digest, "currency": self._letters, "bank_account": name}
         new: list[BankLine] = []
-        stored = self._stored(db, statement)
-        # Two statements of one day can have the same balances and amounts, and therefore the same digest.
-        is_no_repeat = are_different([*stored.values()], statement.lines)
-        if insert_new(db, bank_statements, seen | days | self._signature()) or is_no_repeat:
+        if insert_new(db, bank_statements, seen | days | self._signature()):
             self._check_is_another(db, statement, None if is_new_file else file)
-            new = self._merge(db, statement, is_no_repeat)
+            new = self._merge(db, statement)
         elif is_new_file:  # A later download shows that no more lines were booked.
             db.execute(bank_statements.update().filter_by(digest=digest).values(days))
-        new = self._compare(db, statement, stored, new) if len(new) < len(statement.lines) else new
+        new = self._compare(db, statement, new) if len(new) < len(statement.lines) else new
         if plain := [self._row(name, line, file) for line in new if not line.parts]:
             db.execute(bank_lines.insert(), plain)
         for line in (one for one in new if one.parts):
@@ -168,19 +165,7 @@ class BankAccounts:
         self._split_stored(db, statement, file)
         return sum(len(line.parts) or 1 for line in new)
 
-    def _stored(self, db: sa.Connection, statement: Statement) -> dict[int, BankLine]:
-        """Return the account's lines within the statement's dates, by number."""
-        rows = db.execute(
-            bank_lines.select().where(_entries(self._letters, statement.bank_account), _within(statement))
-        )
-        return {
-            row.number: BankLine(row.day, row.amount_minor, row.reference, row.text, (), row.bank_reference, row.is_iso)
-            for row in rows
-        }
-
-    def _compare(
-        self, db: sa.Connection, statement: Statement, known: Mapping[int, BankLine], counted: list[BankLine]
-    ) -> list[BankLine]:
+    def _compare(self, db: sa.Connection, statement: Statement, counted: list[BankLine]) -> list[BankLine]:
         """Return the lines to store of an overlapping statement. `counted` has only the right dates and amounts.
 
         A stored line that could be any of several is replaced, so that a person must match its float again.
@@ -190,8 +175,9 @@ class BankAccounts:
         groups, stored = defaultdict(list), defaultdict[tuple[date, int], dict[int, BankLine]](dict)
         for line in statement.lines:
             groups[line[:2]].append(line)
-        for number, line in known.items():
-            stored[line[:2]][number] = line
+        for row in db.execute(bank_lines.select().where(_entries(self._letters, name), _within(statement))):
+            line = BankLine(row.day, row.amount_minor, row.reference, row.text, bank_reference=row.bank_reference)
+            stored[line[:2]][row.number] = line
         for key, lines in groups.items():
             if key not in grown and not _terms(lines):
                 continue
@@ -207,11 +193,10 @@ class BankAccounts:
                     db.execute(with_parts.values(terms))
         return new
 
-    def _merge(self, db: sa.Connection, statement: Statement, is_no_repeat: bool) -> list[BankLine]:
+    def _merge(self, db: sa.Connection, statement: Statement) -> list[BankLine]:
         name, accounts = statement.bank_account, {one.name: one for one in self.listed()}
         if name in accounts:
-            account, new = self._joined(accounts[name], statement, is_no_repeat)
-            closed_day = accounts[name].closed_day
+            (account, new), closed_day = self._joined(accounts[name], statement), accounts[name].closed_day
             if account.closing_minor != accounts[name].closing_minor and account.closing_minor:
                 closed_day = None  # The account has money again, or another amount than was approved.
         else:
@@ -243,15 +228,13 @@ class BankAccounts:
             if len(stored) == 1 and not (stored[0].is_retired or stored[0].settlement or stored[0].used_for):
                 self._split(db, name, stored[0].number, line, file)
 
-    def _joined(
-        self, account: BankAccount, statement: Statement, is_no_repeat: bool = False
-    ) -> tuple[BankAccount, list[BankLine]]:
+    def _joined(self, account: BankAccount, statement: Statement) -> tuple[BankAccount, list[BankLine]]:
         c = bank_lines.c
         query = sa.select(c.day, c.amount_minor, sa.func.count()).group_by(c.day, c.amount_minor)
         rows = self._scope.records.rows(query.where(_entries(self._letters, account.name), _within(statement)))
         known = Counter({(day, amount_minor): count for day, amount_minor, count in rows})
         moved_minor = self.balance_minor(account, statement.first_day) - account.opening_minor
-        return joined(account, known, moved_minor, statement, is_no_repeat)
+        return joined(account, known, moved_minor, statement)
 
     def _check_is_another(self, db: sa.Connection, statement: Statement, earlier_file: int | None) -> None:
         """Raise TableError if the statement repeats another bank account's lines and balances.

@@ -23,7 +23,7 @@ from console.finance.bank.statement import (
     check_line_count,
 )
 from kibubu_client.amounts import whole_minor
-from kibubu_client.bank_references import bank_key, references_of_parts, terms_of_entry
+from kibubu_client.bank_references import references_of_parts, terms_of_entry
 from kibubu_client.currencies import CURRENCIES
 from kibubu_client.operator import CURRENCY_RULE
 from kibubu_shared.process.saved_text import unicode_encoding
@@ -146,7 +146,7 @@ def _line(entry: Element, currency: str) -> BankLine:
     amount_minor, payments = _signed(entry, currency), entry.findall("NtryDtls/TxDtls")
     entry_reference, of_payments = _bank_reference(entry), [_bank_reference(one, "Refs/") for one in payments]
     if len(payments) < 2:
-        own = entry_reference if bank_key(entry_reference) else "".join(of_payments)
+        own = entry_reference or "".join(of_payments)
         return BankLine(day, amount_minor, *_words(entry, entry.iter()), bank_reference=own)
     # The reference of one payment must not match the whole batch.
     reference, text = _words(entry, entry)

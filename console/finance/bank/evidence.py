@@ -269,21 +269,23 @@ class BankEvidence:
 
 
 def _certain_reversals(line: Line, debits: Iterable[Line], deposits: Iterable[Line]) -> list[Line]:
-    """Return those of the debits that certainly take a deposit back. Each of them shares a reference with it.
+    """Return the debits that certainly take a deposit back. Every debit shares a reference with the line.
 
-    A debit that shares further references with another of the equal deposits is for that deposit.
+    A payer may give several equal deposits one reference. The bank's own reference then tells which one is reversed.
     """
-    keys, own, certain, rivals = references_of(line), bank_key(line.bank_reference), [], set[int]()
-    debits = [one for one in debits if _kind(one) == REVERSAL or bank_key(one.bank_reference) == own != ""]
-    keyed = [(one, references_of(one)) for one in deposits if debits]
-    for debit in debits:
-        named = references_of(debit)
-        shared, others = named & keys, [(one, named & theirs) for one, theirs in keyed if keys & theirs]
-        if not any(theirs > shared and one.day <= debit.day for one, theirs in others):
-            certain.append(debit)
-            rivals |= {one.number for one, theirs in others if one.day >= line.day and not theirs < shared}
+    keys, own = references_of(line), bank_key(line.bank_reference)
+    certain = [one for one in debits if _kind(one) == REVERSAL or bank_key(one.bank_reference) == own != ""]
+    if not certain:
+        return []
+    others = [(bank_key(one.bank_reference), one) for one in deposits if one.number != line.number]
+    if all(key != own for key, _ in others) and (exact := [one for one in certain if own in references_of(one)]):
+        return exact
+    named = set[str]().union(*map(references_of, certain)) - keys
+    alike = [(key, one) for key, one in others if (key in named or one.day >= line.day) and keys & references_of(one)]
+    named &= {key for key, _ in alike}
+    certain = [one for one in certain if not named & references_of(one)]
     # A cheque that is presented again has more credits than reversals.
-    return certain if len(certain) >= len(rivals) else []
+    return certain if len(certain) > sum(key not in named for key, _ in alike) else []
 
 
 def _kind(line: Line) -> str:

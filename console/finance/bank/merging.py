@@ -41,19 +41,18 @@ class BankAccount:
 
 
 def joined(
-    account: BankAccount, known: Movements, moved_minor: int, statement: Statement, is_no_repeat: bool = False
+    account: BankAccount, known: Movements, moved_minor: int, statement: Statement
 ) -> tuple[BankAccount, list[BankLine]]:
     """Return the account merged with the statement, and the new lines.
 
     `known` holds the account's lines within the statement's dates, and `moved_minor` is the sum of its lines up to the
-    end of the statement's first day. `is_no_repeat` is the result of `are_different`. Raises TableError.
+    end of the statement's first day. Raises TableError.
     """
     own: Movements = Counter(line[:2] for line in statement.lines)
     days = min(account.first_day, statement.first_day), max(account.last_day, statement.last_day)
-    rivals = Movements() if is_no_repeat else known
-    if _follows(account, rivals, statement, own):
+    if _follows(account, known, statement, own):
         return BankAccount(account.name, *days, account.opening_minor, statement.closing_minor), statement.lines
-    if _precedes(account, rivals, statement, own):
+    if _precedes(account, known, statement, own):
         return BankAccount(account.name, *days, statement.opening_minor, account.closing_minor), statement.lines
     lacking, new = known - own, _beyond(known, statement.lines)
     for day, amount_minor in sorted(lacking):
@@ -77,26 +76,6 @@ def joined(
         ) and (is_known_piece or first.opening_minor + _sum_minor(new, account.first_day) == account.opening_minor):
             return BankAccount(account.name, *days, first.opening_minor, last.closing_minor), new
     raise TableError(_why_not(account, statement))
-
-
-def are_different(stored: Sequence[BankLine], lines: Sequence[BankLine]) -> bool:
-    """Return whether lines are certainly no repeat of stored ones, although some have the same date and amount.
-
-    One format must give every line its own bank reference. The words must differ too, in case the bank numbers the
-    lines of each download again.
-    """
-    known, own = ({bank_key(one.bank_reference) for one in side} for side in (stored, lines))
-    if "" in known | own or known & own or len({one.is_iso for one in (*stored, *lines)}) > 1:
-        return False
-    stored_words, own_words = _words_by_movement(stored), _words_by_movement(lines)
-    return any(words.isdisjoint(own_words[key]) for key, words in stored_words.items() if key in own_words)
-
-
-def _words_by_movement(lines: Iterable[BankLine]) -> dict[tuple[date, int], set[frozenset[str]]]:
-    found = defaultdict(set)
-    for line in lines:
-        found[line[:2]].add(frozenset(f"{line.reference} {line.text}".split()).difference(line.bank_reference.split()))
-    return found
 
 
 def recognised(stored: Mapping[int, BankLine], lines: Sequence[BankLine]) -> dict[int, int]:
@@ -152,7 +131,8 @@ def _may_be_the_same(known: Movements, own: Movements, day: date) -> bool:
     """Return whether a day's lines may be a repeat of the stored ones.
 
     If they cancel each other out, the balance cannot tell. A repeat is assumed, because missing lines are noticed with
-    the next statement, but duplicates never are.
+    the next statement, but duplicates never are. Different references do not prove that lines are new, because some
+    banks number the lines of each download again.
     """
     one, other = (Counter({key: count for key, count in side.items() if key[0] == day}) for side in (known, own))
     sums_minor = [sum(amount_minor * count for (_, amount_minor), count in side.items()) for side in (one, other)]

@@ -95,6 +95,7 @@ def test_a_year_is_not_part_of_a_phone_number(number, note):
     assert len(digits) >= 9
     assert phones_in(f"{number} {note}") == [digits]
     assert phones_in(f"{number} (2019) 0711 100006 {note}") == [digits, "711100006"]
+    assert phones_in(f"{number} (2019, also 0711 100006)") == [digits, "711100006"]
 
 
 @pytest.mark.parametrize(

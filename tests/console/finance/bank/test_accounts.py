@@ -67,51 +67,10 @@ def test_the_morning_of_a_day_whose_lines_cancel_out_is_no_afternoon(bank):
     assert bank.take(statement(103, (2, 5))) == 0
 
 
-def part_of_day(opening_minor, *lines, is_iso=True):
-    """Each line is an amount, the bank's reference and the payer's words."""
-    made = [
-        BankLine(day(2), minor, own, f"{own} {text}", bank_reference=own, is_iso=is_iso) for minor, own, text in lines
-    ]
-    return replace(statement(opening_minor, *((2, one[0]) for one in lines)), lines=made)
-
-
-IN, OUT, IN_AGAIN, OUT_AGAIN = (5, "B1", "Agent 11"), (-5, "B2", "Sweep"), (5, "B3", "Agent 12"), (-5, "B4", "Sweep")
-PARTS = {
-    "the first cancels out": [(100, IN, OUT), (100, IN_AGAIN)],
-    "the second cancels out": [(100, IN), (105, IN_AGAIN, OUT)],
-    "both cancel out": [(100, IN, OUT), (100, IN_AGAIN, OUT_AGAIN)],
-    "the third has the balances of the first": [(100, IN), (105, OUT), (100, IN_AGAIN)],
-}
-
-
-@pytest.mark.parametrize("is_iso", [False, True])
-@pytest.mark.parametrize("order", [1, -1])
-@pytest.mark.parametrize("case", PARTS)
-def test_several_statements_of_one_day_keep_every_deposit_once(bank, case, order, is_iso):
-    parts = [part_of_day(*one, is_iso=is_iso) for one in PARTS[case]]
-    lines = [line for one in parts for line in one.lines]
-    assert [bank.take(one) for one in parts[::order]] == [len(one.lines) for one in parts[::order]]
-    assert [bank.take(one) for one in (*parts, replace(parts[-1], opening_minor=100, lines=lines))] == [0] * (
-        len(parts) + 1
-    )
-    assert sorted(one.text for one in bank.matches.open_lines()) == sorted(one.text for one in lines)
-    assert [(one.opening_minor, one.closing_minor) for one in bank.accounts.listed()] == [
-        (100, parts[-1].closing_minor)
-    ]
-
-
-REPEATS = {
-    "numbered again": part_of_day(100, (5, "1", "Agent 11"), (-5, "2", "Sweep")),
-    "in other words": part_of_day(100, (5, "B1", "Cash"), (-5, "B2", "Transfer")),
-    "with one reference kept": part_of_day(100, IN_AGAIN, OUT),
-    "in another format": part_of_day(100, IN_AGAIN, OUT_AGAIN, is_iso=False),
-    "without references": part_of_day(100, (5, "", "Cash"), (-5, "", "Transfer")),
-}
-
-
-@pytest.mark.parametrize("case", REPEATS)
-def test_lines_that_cancel_out_and_may_be_a_repeat_are_not_stored_again(bank, case):
-    assert [bank.take(one) for one in (part_of_day(100, IN, OUT), REPEATS[case])] == [2, 0]
+def test_an_afternoon_that_looks_like_a_repeat_comes_with_the_whole_day(bank):
+    morning, afternoon = ((2, 5, "FT26359"), (2, -5, "Sweep")), ((2, 5, "FT26360"), (2, -5, "Sweep"))
+    assert [bank.take(statement(100, *lines)) for lines in (morning, afternoon, morning + afternoon)] == [2, 0, 2]
+    assert sorted(one.text for one in bank.matches.open_lines()) == ["FT26359", "FT26360", "Sweep", "Sweep"]
 
 
 def test_a_weekend_may_be_booked_ahead(bank):

@@ -47,7 +47,7 @@ def test_a_line_with_two_references_is_used_under_one(bank):
 @pytest.mark.parametrize(
     ("reference", "of_payments"),
     [("B000123", [""]), ("77", [""]), ("", ["P1"]), ("B1", ["P1", "P2"]), ("B1", ["P1", ""]), ("B1", ["P1", "p-1"]),
-     ("B1", ["P1", "B1"]), ("N/A", ["P1"]), ("B1", ["P1", "N/A"]), ("N/A", ["P1", "P2"])],
+     ("B1", ["P1", "B1"]), ("B1", ["N/A"]), ("N/A", ["P1", "P2"])],
 )  # fmt: skip
 def test_float_from_a_line_has_the_reference_under_which_a_connector_issues_it(bank, reference, of_payments):
     details = [
@@ -177,7 +177,20 @@ def test_of_two_equal_deposits_the_one_that_the_debit_names_is_reversed(bank, na
     assert [(one.verdict, len(one.reversals)) for one in found] == [(REVERSED, 1), (FOUND, 1)]
 
 
-@pytest.mark.parametrize("placeholder", ["N/A", "none", "NOT PROVIDED", "000000"])
+@pytest.mark.parametrize(
+    ("debits", "verdicts"),
+    [(["Reversal FT26359", "Reversal"], [REVERSED, REVERSED]), (["Reversal 0722100200"], [FOUND, REVERSED])],
+)
+def test_a_reversal_that_names_no_bank_reference_is_for_the_newest_deposit(bank, debits, verdicts):
+    lines = (1, 500, "0722100200"), (2, 500), *((3, -500, one) for one in debits)
+    made = with_references(statement(0, *lines), *["AGENT20001"] * len(lines))
+    made.lines[:2] = (one._replace(bank_reference=f"FT2635{9 - at}") for at, one in enumerate(made.lines[:2]))
+    bank.take(made)
+    evidence = BankEvidence(bank.scope)
+    assert [evidence.of_line(evidence.line(number)).verdict for number in (1, 2)] == verdicts
+
+
+@pytest.mark.parametrize("placeholder", ["N/A", "none", "NOT PROVIDED", "000000", "N/A/part 1"])
 def test_a_placeholder_for_the_bank_reference_identifies_no_line(bank, placeholder):
     made = with_references(statement(0, (1, 500), (2, -500)), "INV4471", "INV4472")
     bank.take(replace(made, lines=[one._replace(bank_reference=placeholder) for one in made.lines]))
