@@ -16,7 +16,7 @@ import hmac
 import inspect
 import logging
 import uuid
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from http import HTTPStatus
 from typing import Protocol
 
@@ -37,6 +37,8 @@ CALLBACK_NS = 5 * 10**9  # A transfer is credited only if its result has this lo
 COMMIT_WAITS_S = (20.0, 100.0)  # after RESERVED, when to ask for a result that has not come
 _DIGEST_BYTES = 32
 _NO_SEAL = bytes(messages.SEAL_BYTES)
+# The identifier that records who sent a transfer. A name that began with `sender` would let two providers use one ID.
+_PAYER_FSP = "payer_fsp"
 _SCENARIOS = ("TRANSFER", "PAYMENT", "REFUND")
 _ERRORS = {  # by the ledger's status
     "payee_not_found": Error.of(Code.PARTY_NOT_FOUND, "There is no such customer"),
@@ -64,7 +66,7 @@ class Books(Protocol):
 
     async def receive(self, incoming: pb.Incoming) -> pb.Received: ...
 
-    async def get_received(self, reference: str) -> pb.Received: ...
+    async def get_received(self, reference: str, identifiers: Mapping[str, str] | None = None) -> pb.Received: ...
 
     async def amend(self, amendment: pb.Amendment) -> pb.Received: ...
 
@@ -175,7 +177,7 @@ class Payee:
         ):
             return pb.Incoming(
                 reference=transfer.transfer_id, amount_minor=amount_minor or 1, currency=currency, payee="unknown",
-                may_refuse=True, digest=_NO_SEAL + content, expire_time_ns=1,
+                may_refuse=True, digest=_NO_SEAL + content, expire_time_ns=1, identifiers={_PAYER_FSP: source},
             )  # fmt: skip
         expiry_ns = min(
             messages.time_ns_of(terms.expiration) or 0, (messages.time_ns_of(transfer.expiration) or 0) - CALLBACK_NS
@@ -185,6 +187,7 @@ class Payee:
             payee=terms.payee.party_id_info.party_identifier, payer_name=terms.payer.full_name,
             payer_account=terms.payer.party_id_info.party_identifier, may_refuse=True, digest=seal + content,
             expire_time_ns=max(expiry_ns, 1),  # 0 would mean that it never expires.
+            identifiers={_PAYER_FSP: source},
         )  # fmt: skip
 
     async def _record(self, incoming: pb.Incoming) -> pb.Received:
@@ -206,9 +209,15 @@ class Payee:
         raise ProviderError(f"the transfer {incoming.reference} has no result: {problem}")
 
     async def answer_transfer_query(self, request: Inbound) -> None:
+        """Answer the switch or the payer's provider. Any other provider gets the answer for an unknown transfer.
+
+        A transfer that was recorded without its provider is shown to all, because "not found" could cause a refund.
+        """
+        is_partner = request.source == self._link.settings.partner_fsp_id
+        identifiers = {} if is_partner else {_PAYER_FSP: request.source}
         # The payer's provider may refund if the date of "not found" is after the expiry, so take the date first.
         asked_ns = self._link.clock_ns()
-        received = await self._books.get_received(request.path.rpartition("/")[2])
+        received = await self._books.get_received(request.path.rpartition("/")[2], identifiers)
         answer: Message = TransferResult("RECEIVED")
         if received.result == pb.INCOMING_RESULT_UNSPECIFIED:
             answer = Error.of(Code.TRANSFER_NOT_FOUND, "There is no such transfer")

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from itertools import islice
 from typing import Annotated, Any
@@ -88,7 +88,7 @@ class MemoryBooks:
             del self.transfers[next(iter(self.transfers))]
         return self.transfers.setdefault(incoming.reference, (incoming, received))[1]
 
-    async def get_received(self, reference: str) -> pb.Received:
+    async def get_received(self, reference: str, identifiers: Mapping[str, str] | None = None) -> pb.Received:
         return self.transfers[reference][1] if reference in self.transfers else pb.Received()
 
     async def amend(self, amendment: pb.Amendment) -> pb.Received:

@@ -122,6 +122,44 @@ async def test_a_repeat_and_a_query_get_the_first_callback_even_after_the_expiry
     assert gained(scheme) == 10_050
 
 
+async def query_as(scheme: Scheme, source: str, path: str = PATH) -> Inbound:
+    member = scheme.wallets.links[source]
+    return await member.ask(member.request("GET", path, KIBUBU), path, [KIBUBU])
+
+
+@pytest.mark.parametrize("state", ["COMMITTED", "RESERVED", "ABORTED"])
+async def test_only_the_payers_provider_and_the_switch_can_read_a_transfer(scheme: Scheme, state: str) -> None:
+    if state == "RESERVED":
+        await with_defaults(scheme)
+    quote_path = f"/quotes/{REQUEST.quote_id}"
+    unknown = [(await query_as(scheme, ABROAD, path)).body for path in (PATH, quote_path)]
+    message = await quoted(scheme)
+    await transfer(scheme, replace(message, condition="A" * 43) if state == "ABORTED" else message)
+    abroad = scheme.wallets.links[ABROAD]  # Reusing the ID does not make it a party.
+    await abroad.ask(abroad.request("POST", "/transfers", KIBUBU, replace(message, payer_fsp=ABROAD)), PATH, [KIBUBU])
+    assert [(await query_as(scheme, ABROAD, path)).body for path in (PATH, quote_path)] == unknown
+    for source in (HOME, SWITCH):
+        assert (await query_as(scheme, source)).result(TransferResult).transfer_state == state
+
+
+async def test_a_transfer_recorded_without_its_provider_keeps_its_one_result(
+    scheme: Scheme, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    incoming_of = payee.Payee._incoming_of
+
+    def as_before(self: payee.Payee, source: str, message: Transfer) -> pb.Incoming:
+        incoming = incoming_of(self, source, message)
+        incoming.ClearField("identifiers")
+        return incoming
+
+    with monkeypatch.context() as patch:
+        patch.setattr(payee.Payee, "_incoming_of", as_before)
+        first = await transfer(scheme, message := await quoted(scheme))
+    assert code_of(await transfer(scheme, await quoted(scheme, amount=Money("200", "KES")))) == Code.MODIFIED_REQUEST
+    answers = [await transfer(scheme, message), await query_as(scheme, HOME), await query_as(scheme, SWITCH)]
+    assert ([one.body for one in answers], gained(scheme)) == ([first.body] * 3, 10_050)
+
+
 async def test_a_repeat_with_other_content_gets_3106(scheme: Scheme) -> None:
     message = await quoted(scheme)
     await transfer(scheme, message)

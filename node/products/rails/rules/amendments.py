@@ -69,7 +69,8 @@ def place_of(store: LedgerStore, new: Facts) -> tuple[int, Facts | None]:
 def _has_other_sender(earlier: Facts, new: Facts) -> bool:
     if earlier.is_from_statement:
         return False
-    if new.identifiers and not earlier.identifiers:  # Release 0.3.0 kept the sender only within the digest.
+    names_sender = any(name.startswith("sender") for name, _ in new.identifiers)
+    if names_sender and not earlier.identifiers:  # Release 0.3.0 kept the sender only within the digest.
         return earlier.digest != new.digest and (earlier.amount_minor, earlier.payee) != (new.amount_minor, new.payee)
     senders = [is_equal for name, is_equal in _compared(earlier, new).items() if name.startswith("sender")]
     return bool(senders) and not any(senders)
