@@ -24,6 +24,7 @@ from connectors.iso20022.documents import DOCUMENT_BYTES_MAX, Document, MessageE
 from connectors.iso20022.writing import Holder, Original, Status, Writer, is_agent_id, new_id, original_of
 from connectors.leader_link import LeaderLink
 from connectors.provider_http import Answer, ProviderError, ProviderHttp, Request
+from kibubu_client.currencies import CURRENCIES
 from kibubu_client.errors import UnknownOutcomeError
 from kibubu_shared.process.config import ConfigError
 from kibubu_shared.process.settings import Text, one_of
@@ -222,20 +223,47 @@ class Iso20022(Adapter):
         return await self._leader.get_received(reference, reading.identifiers_of(original))
 
     async def _credit_transfers(self, document: Document) -> bytes:
-        async def credit(transfer: reading.CreditTransfer) -> Status:
-            original, agent_ids, incoming = transfer
-            if not incoming.reference:
+        may_reject = self._table.may_reject
+
+        async def credit(number: int, transfer: reading.CreditTransfer) -> Status:
+            original, agent_ids, incoming, _ = transfer
+            is_for_another = bool(agent_ids) and agent_ids.isdisjoint(self._own_ids)
+            if may_reject and not incoming.reference:
                 return Status(original, "RJCT", "CH21")
             if not incoming.amount_minor:
-                return Status(original, "RJCT", "AM12")
-            if agent_ids and agent_ids.isdisjoint(self._own_ids):
-                if self._table.may_reject:
-                    return Status(original, "RJCT", "AGNT")
+                if may_reject:
+                    return Status(original, "RJCT", "AM12")
+                return await review(number, transfer, "unusable amount or currency")
+            if may_reject and is_for_another:
+                return Status(original, "RJCT", "AGNT")
+            # Without a reference, a new transfer looks like one that is resent in another message.
+            if is_for_another or not incoming.reference:
                 incoming.payee = f"unverified {incoming.payee}"  # This names no customer, so it goes to suspense.
-            incoming.may_refuse, incoming.is_provisional = self._table.may_reject, bool(self._table.provisional_status)
-            return self._status_of(original, await self._leader.receive(incoming))
+                incoming.reference = incoming.reference or f"NOREF{reading.fingerprint_of(document, number, transfer)}"
+            incoming.may_refuse, incoming.is_provisional = may_reject, bool(self._table.provisional_status)
+            received = await self._leader.receive(incoming)
+            if not may_reject and received.result == pb.INCOMING_RESULT_INVALID:
+                return await review(number, transfer, received.detail)
+            if not may_reject and received.result == pb.INCOMING_RESULT_DIFFERS:
+                # The answer stays AM05, because any other could be read as the status of the first transfer.
+                await review(number, transfer, "the ID was used with other content")
+            return self._status_of(original, received)
 
-        return self._writer.status_report(await _all(map(credit, reading.read_transfers(document))), _now())
+        async def review(number: int, transfer: reading.CreditTransfer, reason: str) -> Status:
+            """Queue money that has arrived but cannot be booked. Its own reference stays free for a correction."""
+            name, currency = (
+                f"unbooked {reading.fingerprint_of(document, number, transfer)}",
+                transfer.incoming.currency,
+            )
+            note = pb.Amendment(
+                reference=name, amendment_id=name, currency=currency if currency in CURRENCIES else "",
+                detail=f"Not booked: {reading.summary_of(transfer)} ({reason})",
+            )  # fmt: skip
+            await self._leader.amend(note)
+            return Status(transfer.original, "PDNG")
+
+        statuses = await _all(credit(*one) for one in enumerate(reading.read_transfers(document)))
+        return self._writer.status_report(statuses, _now())
 
     async def _answer_status_requests(self, document: Document) -> bytes:
         async def status(original: Original) -> Status:

@@ -40,6 +40,7 @@ class CreditTransfer(NamedTuple):
     original: Original
     creditor_agent_ids: frozenset[str]
     incoming: pb.Incoming
+    entry: Element
 
 
 class Return(NamedTuple):
@@ -135,8 +136,24 @@ def read_transfers(document: Document) -> list[CreditTransfer]:
             payer_account=_account(one, "DbtrAcct"), identifiers=identifiers_of(original),
             digest=hashlib.sha256("\n".join([*ids, *sorted(_agent_ids(one, "DbtrAgt"))]).encode()).digest(),
         )  # fmt: skip
-        transfers.append(CreditTransfer(original, _agent_ids(one, "CdtrAgt"), incoming))
+        transfers.append(CreditTransfer(original, _agent_ids(one, "CdtrAgt"), incoming, one))
     return transfers
+
+
+def fingerprint_of(document: Document, number: int, transfer: CreditTransfer) -> str:
+    """Return what identifies the transfer at this place in a pacs.008, and stays the same if the message is resent."""
+    message = _first_given(transfer.original.message_id, text_at(document.message, "GrpHdr/CreDtTm"))
+    texts = [message, str(number), transfer.incoming.currency, *filter(None, map(str.strip, transfer.entry.itertext()))]
+    return hashlib.sha256("\0".join(texts).encode()).hexdigest()[:16].upper()
+
+
+def summary_of(transfer: CreditTransfer) -> str:
+    """Return what staff need to find a transfer at the bank, with its amount as the sender wrote it."""
+    original, _, incoming, entry = transfer
+    amount = f"{incoming.currency[:3]} {text_at(entry, 'IntrBkSttlmAmt')[:24]}"
+    sender = next((one for _, one in original.sender_ids), "an unnamed bank")
+    named = _first_given(reference_of(original), original.end_to_end_id, original.message_id)
+    return f"{amount} for {incoming.payee} from {sender}, ID {named}"
 
 
 def read_returns(document: Document) -> list[Return]:

@@ -50,7 +50,7 @@ class Bank(Provider):
         return _xml(_report(_status_of(order) if order else Status(original, "RJCT", "AG09")))
 
     async def _take(self, request: web.Request, document: Document) -> web.Response:
-        ((original, _, incoming),) = reading.read_transfers(document)
+        ((original, _, incoming, _),) = reading.read_transfers(document)
         if code := code_for(BANK, incoming.payee):
             return _xml(_report(Status(original, "RJCT", code)))
 

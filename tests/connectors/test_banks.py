@@ -138,6 +138,68 @@ async def test_without_the_right_to_reject_the_money_goes_to_suspense(rig: Rig, 
     assert (rig.balance_minor("suspense"), rig.balance_minor("otieno")) == (500, FUNDS_MINOR)
 
 
+async def without_the_right_to_reject(rig: Rig, **settings: str) -> None:
+    rig.bank_settings = {"may_reject": False, **settings}
+    await rig.restart()
+
+
+async def incoming_reviews(rig: Rig) -> list[pb.IncomingPayment]:
+    return [*(await rig.exchange.call("ListIncomingPayments", currency="KES", only_review=True)).payments]
+
+
+def without_ids(message: bytes) -> bytes:
+    return re.sub(rb"<(TxId|UETR)>.*?</\1>", b"", message)
+
+
+async def test_a_transfer_without_ids_that_cannot_be_rejected_goes_to_suspense_once(rig: Rig) -> None:
+    message = without_ids(bank.transfer(raw(7), OTIENO, 500, "KES"))
+    assert await status_of(rig, message) == "RJCT CH21"
+    await without_the_right_to_reject(rig)
+    resent = with_texts(message, CreDtTm="2027-01-02T00:00:00Z")
+    assert [await status_of(rig, one) for one in (message, resent)] == ["ACWP"] * 2
+    assert rig.balance_minor("suspense") == 500
+    twins = re.sub(rb"<CdtTrfTxInf>.*</CdtTrfTxInf>", rb"\g<0>\g<0>", with_texts(message, MsgId="M2", NbOfTxs="2"))
+    for _ in range(2):
+        await rig.post_as_bank(twins)
+    assert (rig.balance_minor("suspense"), rig.balance_minor("otieno")) == (1_500, FUNDS_MINOR)
+
+
+async def test_a_provisional_transfer_without_ids_is_only_reserved(rig: Rig) -> None:
+    await without_the_right_to_reject(rig, provisional_status="ACCP")
+    assert await status_of(rig, without_ids(bank.transfer(raw(7), OTIENO, 500, "KES"))) == "ACCP"
+    assert rig.balance_minor("bank") == 0
+
+
+@pytest.mark.parametrize("has_ids", [True, False])
+@pytest.mark.parametrize("amount", ["KES 5.001", "KES -1", "KES 99999999999999999", "XXX 5", "NGN 5"])
+async def test_an_unusable_amount_that_cannot_be_rejected_goes_to_review(rig: Rig, amount: str, has_ids: bool) -> None:
+    await without_the_right_to_reject(rig)
+    good = bank.transfer(raw(7), OTIENO, 500, "KES")
+    message = good.replace(b'"KES">5.00<', '"{}">{}<'.format(*amount.split()).encode())
+    message = message if has_ids else without_ids(message)
+    assert [await status_of(rig, message) for _ in range(2)] == ["PDNG"] * 2
+    (review,) = await incoming_reviews(rig)
+    assert all(text in review.received.detail for text in (amount, OTIENO, raw(7).hex()))
+    assert (review.resolutions, review.shortfall_minor) == ([pb.INCOMING_RESOLUTION_CLOSE], 0)
+    assert rig.balance_minor("bank") == 0
+    assert (await status_of(rig, good), rig.balance_minor("otieno")) == ("ACCC", FUNDS_MINOR + 500)
+
+
+async def test_a_reused_transaction_id_that_cannot_be_rejected_goes_to_review(rig: Rig) -> None:
+    await without_the_right_to_reject(rig)
+    first, second = (bank.transfer(raw(7), OTIENO, minor, "KES") for minor in (500, 600))
+    assert [await status_of(rig, one) for one in (first, second, second, first)] == ["ACCC", *["RJCT AM05"] * 2, "ACCC"]
+    (review,) = await incoming_reviews(rig)
+    assert ("KES 6.00" in review.received.detail, rig.balance_minor("otieno")) == (True, FUNDS_MINOR + 500)
+
+
+async def test_an_unusable_amount_during_an_upgrade_must_be_repeated_after_it(rig: Rig) -> None:
+    await without_the_right_to_reject(rig)
+    rig.exchange.node.put_rules(ruleset.SAFEGUARDS)
+    message = bank.transfer(raw(7), OTIENO, 500, "KES").replace(b">5.00<", b">5.001<")
+    assert (await rig.post_as_bank(message)).status == 503
+
+
 async def test_deposits_issue_float_once_and_only_on_the_trust_account(rig: Rig) -> None:
     batch = entry("B1", "30", detail("10", "TILL 123456"), detail("20", "my rent"))
     entries = [entry("D1", "1", detail("1", "TILL 123456")), entry("D2", "1", detail("1", "TILL 123456")), batch]

@@ -131,7 +131,8 @@ class IncomingPayments:
                 transaction = Transaction(self._store, named.time_ns, _AUTHOR)
                 facts = amendments.record(self._view, transaction, named, amendment)
                 if transaction.size_bytes and self._store.rules < ATOMIC_GROUPS:
-                    if facts is not None and facts.is_awaited and not amendment.amount_minor:
+                    is_rejection = not (amendment.amount_minor or amendments.is_note(amendment))
+                    if facts is not None and facts.is_awaited and is_rejection:
                         return pb.Received()  # Most such rejections are about our own payments.
                     raise NotAppliedError("a node still runs an older release; upgrade all nodes first")
                 # The last attempt moves no money, so that staff see the claim even if the ledger refuses its recovery.
@@ -153,12 +154,15 @@ class IncomingPayments:
             raise InvalidRequestError(f"amount_minor: must be from 0 to {AMOUNT_MINOR_MAX}")
         if (amendment.amount_minor or amendment.currency) and amendment.currency not in CURRENCIES:
             raise InvalidRequestError("currency: must be a known currency code")
-        currencies = self._store.currencies
-        if not any(terms.partner_account(self._store, one.letters, amendment.partner) for one in currencies):
+        currency, store = amendment.currency, self._store
+        own = [one.letters for one in store.currencies if terms.partner_account(store, one.letters, amendment.partner)]
+        if not own:
             raise InvalidRequestError("partner: must have an account")
+        if amendments.is_note(amendment) and currency not in own:  # Staff see the reviews of one currency at a time.
+            currency = own[0]
         return Facts(
             partner=amendment.partner, reference=amendment.reference, is_trust_deposit=amendment.is_trust_deposit,
-            currency=amendment.currency, identifiers=amendments.checked_identifiers(amendment.identifiers),
+            currency=currency, identifiers=amendments.checked_identifiers(amendment.identifiers),
             time_ns=self._view.time_ns(),
         )  # fmt: skip
 

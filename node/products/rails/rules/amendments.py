@@ -82,6 +82,11 @@ def free_slot(stored: list[Facts]) -> int:
     return len(stored)
 
 
+def is_note(amendment: pb.Amendment) -> bool:
+    """Return whether an amendment only queues a message for staff. It then has an ID of its own, but no amount."""
+    return bool(amendment.amendment_id) and not (amendment.amount_minor or amendment.is_commit)
+
+
 def record(view: LedgerView, transaction: Transaction, named: Facts, amendment: pb.Amendment) -> Facts | None:
     """Write what an amendment changes, and return its payment. A repeat writes nothing. Raises InvalidRequestError."""
     found = matching(stored := with_reference(view.store, named), named)
@@ -95,9 +100,12 @@ def record(view: LedgerView, transaction: Transaction, named: Facts, amendment: 
     result, minor = standing_of(view, facts).received.result, amendment.amount_minor
     is_reserved, is_refused = result == pb.INCOMING_RESULT_RESERVED, result == pb.INCOMING_RESULT_REFUSED
     item = ("commit", 0) if amendment.is_commit else (amendment.amendment_id, minor) if minor else REJECTION
+    if is_note(amendment):
+        item = (amendment.amendment_id, 0)
     if item in review.claims or (len(found) > 1 and amendment.is_commit):  # An uncommitted credit becomes overdue.
         return facts
-    if len(found) > 1 or (minor and (named.currency != facts.currency or item[0] in dict(review.claims))):
+    is_contradictory = minor and (named.currency != facts.currency or item[0] in dict(review.claims))
+    if len(found) > 1 or is_contradictory or is_note(amendment):
         review = _doubted(review, item, minor if named.currency == facts.currency else 0)
     elif amendment.is_commit:
         facts = facts.committed() if is_reserved else facts
