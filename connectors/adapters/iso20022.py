@@ -194,7 +194,7 @@ class Iso20022(Adapter):
         """A posted status may be about a transfer in either direction. If both fit, only ask about our own."""
         original = status.original
         payment_id = reading.payment_id_of(original)
-        if payment_id and not (await self._get_received(original)).result:
+        if payment_id and not _is_known(await self._get_received(original)):
             if await self._leader.report(self._result_of(status).report(payment_id)):
                 return
         elif named_id := reading.named_id_of(original):
@@ -307,7 +307,7 @@ class Iso20022(Adapter):
     async def _take_deposits(self, document: Document) -> None:
         async def book(deposit: reading.Deposit) -> None:
             incoming, other = deposit
-            if other and (await self._leader.get_received(other)).result in _BOOKED:
+            if other and _may_be_booked(await self._leader.get_received(other)):
                 reading.hold(incoming, staff_pb2.DOUBT_POSSIBLE_DUPLICATE)
             await self._keep(incoming)
 
@@ -320,6 +320,19 @@ class Iso20022(Adapter):
         received = await self._leader.receive(incoming)
         if received.result in (pb.INCOMING_RESULT_TRY_AGAIN, pb.INCOMING_RESULT_INVALID):  # Nothing was booked.
             raise UnknownOutcomeError(f"{incoming.reference!r} must be repeated: {received.detail}")
+
+
+def _is_ambiguous(received: pb.Received) -> bool:
+    """Return whether a query fits several incoming transfers, as it can if two banks have used one TxId."""
+    return not received.result and received.is_repeat
+
+
+def _is_known(received: pb.Received) -> bool:
+    return bool(received.result) or _is_ambiguous(received)
+
+
+def _may_be_booked(received: pb.Received) -> bool:
+    return received.result in _BOOKED or _is_ambiguous(received)
 
 
 def _answer_of(holder: Holder) -> pb.LookupAnswer:

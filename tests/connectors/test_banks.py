@@ -350,6 +350,27 @@ async def test_two_banks_may_use_one_transaction_id(rig: Rig) -> None:
     assert rig.balance_minor("otieno") == FUNDS_MINOR + 10
 
 
+async def receive_from_two_banks(rig: Rig, number: int) -> None:
+    for sender in (b"BANK1", b"BANK2"):
+        message = bank.transfer(raw(number), OTIENO, 500, "KES").replace(BANK_ID.encode(), sender)
+        assert await status_of(rig, message) == "ACCC"
+
+
+async def test_a_deposit_with_the_transaction_id_of_two_banks_issues_no_float(rig: Rig) -> None:
+    await receive_from_two_banks(rig, 7)
+    for _ in range(2):
+        await rig.post_as_bank(notification(entry("D1", "5", detail("5", "123456", f"<TxId>{raw(7).hex()}</TxId>"))))
+    assert (rig.balance_minor("till"), rig.balance_minor("suspense")) == (0, 500)
+
+
+async def test_a_status_that_also_fits_the_transfers_of_two_banks_refunds_nothing(rig: Rig) -> None:
+    await rig.buy(BANK, 1)
+    await rig.work()
+    await receive_from_two_banks(rig, 1)
+    assert await post_status(rig, original_of(raw(1)), "RJCT", "AC01") == 1_000
+    assert await rig.state(1) == pb.STATE_ACCEPTED
+
+
 @pytest.mark.filterwarnings("ignore:Sending a large body")
 async def test_bad_messages_are_refused(rig: Rig) -> None:
     transfer = bank.transfer(raw(7), OTIENO, 500, "KES")

@@ -113,11 +113,14 @@ class IncomingPayments:
         return received
 
     async def result_of(self, request: pb.GetReceivedPaymentRequest) -> pb.Received:
-        """Return a payment's result, after finishing it if an earlier call could not. Raises a ServiceError."""
+        """Return a payment's result, after finishing it if an earlier call could not. Raises a ServiceError.
+
+        If several payments fit, the result is unspecified, and `is_repeat` shows that the reference is in use.
+        """
         identifiers = amendments.checked_identifiers(request.identifiers)
         named = Facts(partner=request.partner, reference=request.reference, identifiers=identifiers)
         found = amendments.matching(amendments.with_reference(self._store, named), named)
-        return await self._finish(found[0]) if len(found) == 1 else pb.Received()
+        return await self._finish(found[0]) if len(found) == 1 else pb.Received(is_repeat=len(found) > 1)
 
     async def amend(self, amendment: pb.Amendment) -> pb.Received:
         """Commit a payment or take it back, and return the payment's result."""
