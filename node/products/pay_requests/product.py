@@ -24,7 +24,10 @@ from node.service.rpc.roles import ALL_METHODS
 
 def _event(view: LedgerView, request: payments_pb2.PayRequest) -> feed_pb2.Event:
     requests = PayRequests(view)
-    request.merchant_name, payer = requests.merchant_name(request), requests.account_of(request)
+    request.merchant_name, payer = requests.merchant_name(request), requests.account_to_notify(request)
+    if not payer:
+        # The event stays, because later events are numbered after it. Without a phone number, it causes no SMS.
+        request.payer_msisdn = ""
     language = view.parties.language_of(payer)
     return feed_pb2.Event(
         pay_request=feed_pb2.PayRequestEvent(request=request, payer_language=language, payer_account=payer)

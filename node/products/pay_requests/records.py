@@ -116,8 +116,9 @@ class PayRequests:
         return PAY_REQUEST_OF_BILLER if is_biller else PAY_REQUEST_OF_TILL
 
     def merchant_account(self, request: pb.PayRequest) -> int:
-        ledger = self._tariffs.ledger_of(request.currency)
-        return request.merchant_account or self._parties.by_keys(ledger, MERCHANT_KEYS, request.merchant)
+        if request.merchant_account:
+            return request.merchant_account
+        return self._parties.by_keys(self._tariffs.ledger_of(request.currency), MERCHANT_KEYS, request.merchant)
 
     def merchant_name(self, request: pb.PayRequest) -> str:
         return self._parties.name_of(self.merchant_account(request))
@@ -149,6 +150,16 @@ class PayRequests:
     def account_of(self, request: pb.PayRequest) -> int:
         ledger = self._tariffs.ledger_of(request.currency)
         return request.payer_account or self._parties.account(ledger, "msisdn", request.payer_msisdn)
+
+    def account_to_notify(self, request: pb.PayRequest) -> int:
+        """Return the account that was asked, or 0 if the request's phone number no longer belongs to it.
+
+        A request that was not made through the API names no account, but only that account's list contains it.
+        """
+        if account := request.payer_account:
+            return account if self._parties.has_phone(account, request.payer_msisdn) else 0
+        holder = self.account_of(request)
+        return holder if self.numbered(holder, request.number) == request.pay_request_id else 0
 
     def open_of(self, account: int) -> list[pb.PayRequest]:
         """Return the customer's open requests, oldest first."""

@@ -169,6 +169,10 @@ class PaymentParties:
         profile = self._stored_profile_of(account)
         return profile.language if profile is not None else ""
 
+    def has_phone(self, account: int, msisdn: str) -> bool:
+        profile = self._stored_profile_of(account)
+        return profile is not None and ("msisdn", msisdn) in profile.handles
+
     def handle_of(self, account: int, *keys: str) -> str:
         """Return the account's first handle with one of these keys, or an empty string."""
         profile = self._stored_profile_of(account)

@@ -23,7 +23,7 @@ from node.service.payments.stages.intake import order_of
 from node.service.rpc.errors import NotAppliedError, QueueFullError
 from node.storage.archive.catalog import ArchiveError
 from tests.service.one_node import PIN, raw
-from tests.service.operations.instruments import asking, notices
+from tests.service.operations.instruments import asking, notices, recycle
 from tests.service.operations.shop import Context, Shop, SlowPayee, by_phone, ending, pay
 from tests.service.town import KES, UGX
 
@@ -227,6 +227,32 @@ async def test_a_transfer_to_a_person_is_asked_for_in_the_name_of_a_business_tha
     assert (ending(await shop.later(operation)), await waiting(shop)) == ("forbidden", [])
     shop.town.set_flags(shop.rival.account, AccountFlag.FROZEN)
     assert ending(await shop.submit(order, credential=shop.rivals_key)) == "forbidden"
+
+
+@pytest.mark.parametrize("through_api", [True, False])
+async def test_the_next_holder_of_a_number_gets_no_sms_about_an_earlier_request(shop: Shop, through_api: bool) -> None:
+    async def ask(shillings: int) -> None:
+        if through_api:
+            await shop.run(pay(shop.customer, shop.till, shillings * 100))
+            return
+        request = payments_pb2.RequestPaymentRequest(
+            pay_request_id=raw(shillings), merchant=shop.till.number, payer_msisdn=shop.customer.phone,
+            amount_minor=shillings * 100, currency="KES",
+        )  # fmt: skip
+        assert (await shop.requests.RequestPayment(request, Context("operator"))).status_name == "ok"
+
+    await ask(150)
+    assert len(notices(shop)) == 1
+    recycle(shop)
+    assert notices(shop) == []
+    await ask(160)  # The new holder's first request has the same number as the earlier request.
+    (text,) = notices(shop)
+    assert "Ksh160.00" in text
+
+
+async def test_a_business_that_is_asked_by_its_phone_number_gets_the_sms(shop: Shop) -> None:
+    await shop.run(pay(by_phone(shop.till), shop.friend))
+    assert len(notices(shop)) == 1
 
 
 async def test_who_has_sold_a_till_does_not_learn_its_balance_from_an_old_request(shop: Shop) -> None:
