@@ -251,10 +251,8 @@ class Iso20022(Adapter):
 
         async def review(number: int, transfer: reading.CreditTransfer, reason: str) -> Status:
             """Queue money that has arrived but cannot be booked. Its own reference stays free for a correction."""
-            name, currency = (
-                f"unbooked {reading.fingerprint_of(document, number, transfer)}",
-                transfer.incoming.currency,
-            )
+            name = f"unbooked {reading.fingerprint_of(document, number, transfer)}"
+            currency = transfer.incoming.currency
             note = pb.Amendment(
                 reference=name, amendment_id=name, currency=currency if currency in CURRENCIES else "",
                 detail=f"Not booked: {reading.summary_of(transfer)} ({reason})",

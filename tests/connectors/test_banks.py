@@ -164,6 +164,15 @@ async def test_a_transfer_without_ids_that_cannot_be_rejected_goes_to_suspense_o
     assert (rig.balance_minor("suspense"), rig.balance_minor("otieno")) == (1_500, FUNDS_MINOR)
 
 
+async def test_equal_transfers_without_ids_on_different_days_are_both_booked(rig: Rig) -> None:
+    await without_the_right_to_reject(rig)
+    message = without_ids(bank.transfer(raw(7), OTIENO, 500, "KES"))
+    for day in (b"2027-01-02", b"2027-02-02"):
+        dated = message.replace(b"<SttlmInf>", b"<IntrBkSttlmDt>%b</IntrBkSttlmDt><SttlmInf>" % day)
+        assert await status_of(rig, dated) == "ACWP"
+    assert rig.balance_minor("suspense") == 1_000
+
+
 async def test_a_provisional_transfer_without_ids_is_only_reserved(rig: Rig) -> None:
     await without_the_right_to_reject(rig, provisional_status="ACCP")
     assert await status_of(rig, without_ids(bank.transfer(raw(7), OTIENO, 500, "KES"))) == "ACCP"
@@ -177,7 +186,8 @@ async def test_an_unusable_amount_that_cannot_be_rejected_goes_to_review(rig: Ri
     good = bank.transfer(raw(7), OTIENO, 500, "KES")
     message = good.replace(b'"KES">5.00<', '"{}">{}<'.format(*amount.split()).encode())
     message = message if has_ids else without_ids(message)
-    assert [await status_of(rig, message) for _ in range(2)] == ["PDNG"] * 2
+    resent = with_texts(message, MsgId="M2") if has_ids else message
+    assert [await status_of(rig, one) for one in (message, resent)] == ["PDNG"] * 2
     (review,) = await incoming_reviews(rig)
     assert all(text in review.received.detail for text in (amount, OTIENO, raw(7).hex()))
     assert (review.resolutions, review.shortfall_minor) == ([pb.INCOMING_RESOLUTION_CLOSE], 0)

@@ -93,7 +93,7 @@ class BankEvidence:
         near = self._lines(c.bank_account == line.bank_account, c.day >= line.day - _NEAR, is_alike)
         debits = [one for one in near if one.amount_minor < 0 and one.day >= line.day]
         named = [one for one in debits if keys & references_of(one)]
-        if certain := _certain_reversals(line, named, [one for one in near if one.amount_minor > 0]):
+        if certain := _certain_reversals(line, named, near):
             return Evidence(REVERSED, [line], certain)
         possible = [one for one in debits if one in named or _kind(one) or not (one.settlement or one.used_for)]
         is_due = (line.value_day or line.day) <= self._scope.today
@@ -268,24 +268,36 @@ class BankEvidence:
             db.execute(unused.values(used_for=FOR_INTEREST + key))
 
 
-def _certain_reversals(line: Line, debits: Iterable[Line], deposits: Iterable[Line]) -> list[Line]:
-    """Return the debits that certainly take a deposit back. Every debit shares a reference with the line.
+def _certain_reversals(line: Line, debits: Iterable[Line], near: Sequence[Line]) -> list[Line]:
+    """Return the debits that certainly take a deposit back. Every debit shares a reference with the deposit.
 
     A payer may give several equal deposits one reference. The bank's own reference then tells which one is reversed.
+    `near` has the account's recent lines of this amount.
     """
     keys, own = references_of(line), bank_key(line.bank_reference)
     certain = [one for one in debits if _kind(one) == REVERSAL or bank_key(one.bank_reference) == own != ""]
     if not certain:
         return []
-    others = [(bank_key(one.bank_reference), one) for one in deposits if one.number != line.number]
-    if all(key != own for key, _ in others) and (exact := [one for one in certain if own in references_of(one)]):
-        return exact
-    named = set[str]().union(*map(references_of, certain)) - keys
-    alike = [(key, one) for key, one in others if (key in named or one.day >= line.day) and keys & references_of(one)]
-    named &= {key for key, _ in alike}
-    certain = [one for one in certain if not named & references_of(one)]
+    earlier = (one for one in near if one.amount_minor < 0 and one.day < line.day and _kind(one) == REVERSAL)
+    quoted = _distinctive_references(certain) - _distinctive_references(earlier)
+    others = [
+        (key, one.day >= line.day) for one in near
+        if one.amount_minor > 0 and one.number != line.number
+        and ((key := bank_key(one.bank_reference)) in quoted or one.day >= line.day) and keys & references_of(one)
+    ]  # fmt: skip
+    quoted_others = quoted & {key for key, _ in others}
+    certain = [one for one in certain if (quoted_others - {own}).isdisjoint(references_of(one))]
+    if own in _distinctive_references(certain) - quoted_others:
+        return certain
     # A cheque that is presented again has more credits than reversals.
-    return certain if len(certain) > sum(key not in named for key, _ in alike) else []
+    rivals = sum(is_later and key not in quoted_others - {own} for key, is_later in others)
+    return certain if len(certain) > rivals else []
+
+
+def _distinctive_references(lines: Iterable[Line]) -> set[str]:
+    """Return the lines' references, without a bank's line numbers, which other statements repeat."""
+    keyed = ((key, one) for one in lines for key in references_of(one))
+    return {key for key, one in keyed if matching.is_distinctive(key, one.day, one.amount_minor)}
 
 
 def _kind(line: Line) -> str:

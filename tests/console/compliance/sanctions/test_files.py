@@ -96,6 +96,7 @@ def test_a_year_is_not_part_of_a_phone_number(number, note):
     assert phones_in(f"{number} {note}") == [digits]
     assert phones_in(f"{number} (2019) 0711 100006 {note}") == [digits, "711100006"]
     assert phones_in(f"{number} (2019, also 0711 100006)") == [digits, "711100006"]
+    assert phones_in(f"{number} {note}, +2010 1234 5678") == [digits, "201012345678"]
 
 
 @pytest.mark.parametrize(

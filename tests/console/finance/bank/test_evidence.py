@@ -190,6 +190,38 @@ def test_a_reversal_that_names_no_bank_reference_is_for_the_newest_deposit(bank,
     assert [evidence.of_line(evidence.line(number)).verdict for number in (1, 2)] == verdicts
 
 
+UNPAID = "Unpaid FT26359"
+REVERSALS = {  # each line's day, amount, text and bank reference, and the deposits' verdicts
+    "a cheque that bounces twice": (
+        [(1, 500, "", "FT26359"), (3, -500, UNPAID, "FT26370"), (6, 500, "", "FT26380"), (8, -500, UNPAID, "FT26390")],
+        [REVERSED, REVERSED],
+    ),
+    "a cheque that is paid the second time": (
+        [(1, 500, "", "FT26359"), (3, -500, UNPAID, "FT26359"), (4, 500, "", "FT26359")], [FOUND, FOUND],
+    ),
+    "line numbers as bank references": (
+        [(1, 500, "", "2"), (6, 500, "", "1"), (6, -500, "Unpaid", "2")], [FOUND, REVERSED],
+    ),
+    "a debit that names both deposits": (
+        [(1, 500, "", "FT26359"), (2, 500, "", "FT26360"), (3, -500, "Reversal FT26360, copy of FT26359", "")],
+        [FOUND, FOUND],
+    ),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("case", REVERSALS)
+def test_a_deposit_is_refused_only_if_its_reversal_is_certain(bank, case):
+    lines, verdicts = REVERSALS[case]
+    made = with_references(statement(0, *(one[:3] for one in lines)), *["CHQ004471"] * len(lines))
+    made.lines[:] = (line._replace(bank_reference=one[3]) for line, one in zip(made.lines, lines, strict=True))
+    bank.take(made)
+    evidence = BankEvidence(bank.scope)
+    found = [evidence.of_line(evidence.line(at)) for at, one in enumerate(lines, 1) if one[1] > 0]
+    assert [one.verdict for one in found] == verdicts
+    last_debit = max(one.day for one in made.lines if one.amount_minor < 0)
+    assert all(one.reversals for one in found if one.lines[0].day <= last_debit)
+
+
 @pytest.mark.parametrize("placeholder", ["N/A", "none", "NOT PROVIDED", "000000", "N/A/part 1"])
 def test_a_placeholder_for_the_bank_reference_identifies_no_line(bank, placeholder):
     made = with_references(statement(0, (1, 500), (2, -500)), "INV4471", "INV4472")

@@ -1120,7 +1120,7 @@ class PayRequestEvent(_message.Message):
     payer_language: _builtins.str
     """empty = none chosen"""
     payer_account: _builtins.int
-    """0 = the number no longer has an account; unset from an older node"""
+    """0 = the number has left the account that was asked, and request.payer_msisdn is empty. Unset from an older node."""
     @_builtins.property
     def request(self) -> _payments_pb2.PayRequest: ...
     def __init__(

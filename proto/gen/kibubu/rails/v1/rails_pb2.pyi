@@ -1603,6 +1603,7 @@ class Received(_message.Message):
     receipt: _builtins.str
     receive_time_ns: _builtins.int
     is_repeat: _builtins.bool
+    """for a query with an unspecified result: several payments fit"""
     detail: _builtins.str
     digest: _builtins.bytes
     """as first reported"""
@@ -1717,11 +1718,11 @@ class Amendment(_message.Message):
     is_trust_deposit: _builtins.bool
     is_commit: _builtins.bool
     amount_minor: _builtins.int
-    """what the partner has taken back; 0 = it has rejected or aborted the whole payment"""
+    """What the partner has taken back. With 0 and no amendment_id, it has rejected or aborted the whole payment."""
     currency: _builtins.str
     """needed with an amount"""
     amendment_id: _builtins.str
-    """with an amount: tells a repeat from another part; at most 100 characters"""
+    """Tells a repeat from another part; at most 100 characters. Without an amount, the amendment only opens a review."""
     detail: _builtins.str
     """the partner's code or message, for staff; cut to 200 printable characters"""
     @_builtins.property
