@@ -142,10 +142,11 @@ def read_transfers(document: Document) -> list[CreditTransfer]:
 
 def fingerprint_of(document: Document, number: int, transfer: CreditTransfer) -> str:
     """Return what identifies the transfer at this place in a pacs.008, and stays the same if the message is resent."""
-    texts = [transfer.incoming.currency, *filter(None, map(str.strip, transfer.entry.itertext()))]
+    settled = text_at(document.message, "GrpHdr/IntrBkSttlmDt")
+    texts = [settled, transfer.incoming.currency, *filter(None, map(str.strip, transfer.entry.itertext()))]
     if not reference_of(transfer.original):  # Only its message and its place then tell it from an equal transfer.
         message = _first_given(transfer.original.message_id, text_at(document.message, "GrpHdr/CreDtTm"))
-        texts += message, text_at(document.message, "GrpHdr/IntrBkSttlmDt"), str(number)
+        texts += message, str(number)
     return hashlib.sha256("\0".join(texts).encode()).hexdigest()[:16].upper()
 
 

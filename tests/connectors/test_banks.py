@@ -164,13 +164,15 @@ async def test_a_transfer_without_ids_that_cannot_be_rejected_goes_to_suspense_o
     assert (rig.balance_minor("suspense"), rig.balance_minor("otieno")) == (1_500, FUNDS_MINOR)
 
 
-async def test_equal_transfers_without_ids_on_different_days_are_both_booked(rig: Rig) -> None:
+async def test_equal_transfers_with_different_settlement_dates_both_reach_staff(rig: Rig) -> None:
     await without_the_right_to_reject(rig)
     message = without_ids(bank.transfer(raw(7), OTIENO, 500, "KES"))
     for day in (b"2027-01-02", b"2027-02-02"):
-        dated = message.replace(b"<SttlmInf>", b"<IntrBkSttlmDt>%b</IntrBkSttlmDt><SttlmInf>" % day)
-        assert await status_of(rig, dated) == "ACWP"
-    assert rig.balance_minor("suspense") == 1_000
+        header = b"<IntrBkSttlmDt>%b</IntrBkSttlmDt><SttlmInf>" % day
+        assert await status_of(rig, message.replace(b"<SttlmInf>", header)) == "ACWP"
+        unusable = bank.transfer(raw(8), OTIENO, 500, "KES").replace(b">5.00<", b">5.001<")
+        assert await status_of(rig, unusable.replace(b"<SttlmInf>", header)) == "PDNG"
+    assert (rig.balance_minor("suspense"), len(await incoming_reviews(rig))) == (1_000, 2)
 
 
 async def test_a_provisional_transfer_without_ids_is_only_reserved(rig: Rig) -> None:

@@ -25,7 +25,7 @@ PHONE_DIGITS_MIN, _PHONE_DIGITS_MAX = 8, 15
 _PHONE = re.compile(r"[0-9][0-9 ().\u2010-\u2015-]*")
 # A note such as "(2019)" or "(2017-2019)" follows a whole number, unlike an area code in brackets.
 _WHOLE_PHONE = rf"(?:[0-9][ .)\u2010-\u2015-]{{0,3}}){{{PHONE_DIGITS_MIN}}}"
-_PHONE_WITH_YEAR = re.compile(rf"({_WHOLE_PHONE})\({_YEAR}(?:[^\w)+]+{_YEAR})*")
+_PHONE_WITH_YEAR = re.compile(rf"({_WHOLE_PHONE})\({_YEAR}(?:(?:[^\w)+]+|\)[^\w+(]*\(){_YEAR})*")
 
 
 class Born(msgspec.Struct, frozen=True, order=True):

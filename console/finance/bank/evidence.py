@@ -272,32 +272,30 @@ def _certain_reversals(line: Line, debits: Iterable[Line], near: Sequence[Line])
     """Return the debits that certainly take a deposit back. Every debit shares a reference with the deposit.
 
     A payer may give several equal deposits one reference. The bank's own reference then tells which one is reversed.
-    `near` has the account's recent lines of this amount.
+    `near` has the account's recent lines of the deposit's amount, or of its batch's.
     """
     keys, own = references_of(line), bank_key(line.bank_reference)
     certain = [one for one in debits if _kind(one) == REVERSAL or bank_key(one.bank_reference) == own != ""]
     if not certain:
         return []
     earlier = (one for one in near if one.amount_minor < 0 and one.day < line.day and _kind(one) == REVERSAL)
-    quoted = _distinctive_references(certain) - _distinctive_references(earlier)
-    others = [
-        (key, one.day >= line.day) for one in near
-        if one.amount_minor > 0 and one.number != line.number
-        and ((key := bank_key(one.bank_reference)) in quoted or one.day >= line.day) and keys & references_of(one)
-    ]  # fmt: skip
-    quoted_others = quoted & {key for key, _ in others}
-    certain = [one for one in certain if (quoted_others - {own}).isdisjoint(references_of(one))]
-    if own in _distinctive_references(certain) - quoted_others:
-        return certain
+    quoted = _distinctive_references(certain) - _distinctive_references(earlier) - {own}
+    taken, rivals = set[str](), []
+    for other in (one for one in near if one.amount_minor > 0 and one.number != line.number):
+        if (key := bank_key(other.bank_reference)) in quoted and keys & references_of(other):
+            taken.add(key)
+        elif other.day >= line.day and keys & references_of(other):
+            rivals.append(key)
+    certain = [one for one in certain if taken.isdisjoint(references_of(one))]
+    is_named = own in _distinctive_references(certain) and own not in rivals
     # A cheque that is presented again has more credits than reversals.
-    rivals = sum(is_later and key not in quoted_others - {own} for key, is_later in others)
-    return certain if len(certain) > rivals else []
+    return certain if is_named or len(certain) > len(rivals) else []
 
 
 def _distinctive_references(lines: Iterable[Line]) -> set[str]:
     """Return the lines' references, without a bank's line numbers, which other statements repeat."""
     keyed = ((key, one) for one in lines for key in references_of(one))
-    return {key for key, one in keyed if matching.is_distinctive(key, one.day, one.amount_minor)}
+    return {key for key, one in keyed if matching.is_distinctive(key.lstrip("0"), one.day, one.amount_minor)}
 
 
 def _kind(line: Line) -> str:

@@ -88,7 +88,7 @@ def test_a_note_is_not_part_of_an_id_number(text, number):
     assert number in make_entry("1", "Salim Mwachengula", is_person=True, id_numbers=[text]).id_numbers
 
 
-@pytest.mark.parametrize("note", ["(2019)", "(2017-2019)", "(2019, Nairobi)", "(2019"])
+@pytest.mark.parametrize("note", ["(2019)", "(2017-2019)", "(2019, Nairobi)", "(2019", "(2015), (2018-2019)"])
 @pytest.mark.parametrize("number", ["+254 733 100004", "(0722) 100-005", "+1 (2025) 550 143"])
 def test_a_year_is_not_part_of_a_phone_number(number, note):
     (digits,) = phones_in(number)

@@ -202,6 +202,12 @@ REVERSALS = {  # each line's day, amount, text and bank reference, and the depos
     "line numbers as bank references": (
         [(1, 500, "", "2"), (6, 500, "", "1"), (6, -500, "Unpaid", "2")], [FOUND, REVERSED],
     ),
+    "line numbers with leading zeros": (
+        [(1, 500, "", "000001"), (3, 500, "", "000002"), (6, -500, "Reversal", "000001")], [FOUND, REVERSED],
+    ),
+    "one reversal for two deposits with one bank reference": (
+        [(on, minor, "", "FT26359") for on, minor in ((1, 500), (3, -500), (6, 500), (6, 500), (7, -500))], [FOUND] * 3,
+    ),
     "a debit that names both deposits": (
         [(1, 500, "", "FT26359"), (2, 500, "", "FT26360"), (3, -500, "Reversal FT26360, copy of FT26359", "")],
         [FOUND, FOUND],

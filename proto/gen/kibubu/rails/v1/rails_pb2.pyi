@@ -1603,7 +1603,7 @@ class Received(_message.Message):
     receipt: _builtins.str
     receive_time_ns: _builtins.int
     is_repeat: _builtins.bool
-    """for a query with an unspecified result: several payments fit"""
+    """The reference was received before. If a query returns this with an unspecified result, several payments fit."""
     detail: _builtins.str
     digest: _builtins.bytes
     """as first reported"""
