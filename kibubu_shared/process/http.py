@@ -13,7 +13,7 @@ import uvicorn
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 
 REQUEST_S = 10.0  # the time to receive a complete request, from the start of the connection or request
-HEAD_BYTES_MAX = 64 * 1_024  # for the request line and headers; uvicorn has no limit with this parser
+HEAD_BYTES_MAX = 64 * 1_024  # for the request line and headers; uvicorn has the same limit
 KEEP_ALIVE_S = 30.0  # the time allowed between a response and the next request, and for reading a response
 STOP_S = 3.0  # the grace period for requests in progress at SIGTERM
 CLIENT_CERTIFICATE = "client_certificate"  # key in a request's `state`: the verified certificate as DER
@@ -59,7 +59,6 @@ class TimedHttpProtocol(HttpToolsProtocol):
         self._request_s = request_s
         self._silent = silent  # the connections that are waiting for their clients, longest idle first
         self._timeout: asyncio.TimerHandle | None = None
-        self._head_bytes = 0
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         self._combining = _CombiningTransport(transport, self.loop, self._closing)
@@ -82,7 +81,7 @@ class TimedHttpProtocol(HttpToolsProtocol):
 
     def _has_unread_request(self) -> bool:
         """Return whether the first request has arrived, but is still unread, as happens in a burst of connections."""
-        if self.cycle is not None or self._head_bytes or self.transport.is_closing():
+        if self.cycle is not None or self.incomplete_size or self.transport.is_closing():
             return False
         readable = select.poll()
         readable.register(self.transport.get_extra_info("socket").fileno(), select.POLLIN)
@@ -102,10 +101,7 @@ class TimedHttpProtocol(HttpToolsProtocol):
         if self.cycle is None:  # `_make_room` may have spared this connection, and its request may be incomplete.
             self._silent.setdefault(self)
         super().data_received(data)
-        self._head_bytes = self._head_bytes + len(data) if self._is_head_open() else 0
-        if self._head_bytes > HEAD_BYTES_MAX:
-            self.transport.abort()
-        elif self._is_incomplete() or self.cycle.response_complete:
+        if self._is_incomplete() or self.cycle.response_complete:
             self._start_timeout(self._request_s)
         else:
             self._silent.pop(self, None)
@@ -129,10 +125,7 @@ class TimedHttpProtocol(HttpToolsProtocol):
 
     def _is_incomplete(self) -> bool:
         """Return whether the current request is incomplete, or no request has begun yet."""
-        return self._is_head_open() or self.cycle.more_body
-
-    def _is_head_open(self) -> bool:
-        return self.cycle is None or self.cycle.scope is not self.scope
+        return self.cycle is None or self.cycle.scope is not self.scope or self.cycle.more_body
 
     def _closing(self) -> None:
         if self.transport.get_write_buffer_size():

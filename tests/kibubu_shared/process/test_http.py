@@ -272,6 +272,6 @@ async def test_an_answer_that_nobody_reads_is_given_up() -> None:
 async def test_a_head_without_end_is_not_kept() -> None:
     line = Line()
     await line.take(ask(0)[:-2] + b"x: " + b"y" * (HEAD_BYTES_MAX - len(ask(0)) - 1))
-    assert not line.ended
+    assert not line.is_closing()
     await line.take(b"y")
-    assert line.ended
+    assert line.is_closing()
