@@ -16,7 +16,7 @@ INPUTS_MAX = 40
 INPUT_CHARACTERS_MAX = 64
 
 # Limits on stored data.
-SESSIONS_MAX = 500_000  # records in the embedded store, five for each payment; the oldest is evicted first
+SESSIONS_MAX = 500_000  # records in the embedded store, six for each payment; the oldest is evicted first
 LIVE_SESSIONS_MAX, LIVE_SESSION_MS_MAX = 50_000, 60_000  # sessions whose profile and progress are cached, and how long
 SESSION_S_MAX = 300  # networks end a session after 120 to 180 seconds
 RESUME_S_MAX = 600  # how long a dropped session can be resumed

@@ -13,6 +13,8 @@ import base64
 import contextlib
 from dataclasses import dataclass
 
+from msgspec.structs import replace
+
 from kibubu_client.taxes import Taxes
 from ussd_edge.limits import DAY_S, RESUME_S_MAX, SESSION_S_MAX, SHOWN_SCREEN_S_MAX
 from ussd_edge.menu.answers import NOT_APPLIED, PROCESSING, SESSION_LOST, UNKNOWN, Answer, Offer
@@ -134,7 +136,8 @@ class DroppedSessions:
     """Stores and finds dropped sessions. If the store is down, a phone starts a new session.
 
     An edge cannot know whether a screen arrived, so every session counts as dropped. An unfinished session is stored to
-    be resumed, and one that ended with a payment is stored to repeat its result.
+    be resumed, and one that ended with a payment is stored to repeat its result. The result also has a key of its own,
+    because a late copy of an earlier request stores its session as unfinished again.
     """
 
     def __init__(self, records: Records) -> None:
@@ -157,6 +160,8 @@ class DroppedSessions:
         context = "dropped", msisdn
         try:
             await (records.drop(context) if stored is None else records.put(context, stored, RESUME_S_MAX))
+            if stored is not None and (stored.recap or stored.tried):
+                await records.put(("result", msisdn), replace(stored, decided_inputs=len(path)), RESUME_S_MAX)
         except StoreDownError:
             return
 
@@ -164,6 +169,9 @@ class DroppedSessions:
         """Return the phone's session before the one with this origin, or None."""
         try:
             stored = await self._records.get(("dropped", msisdn), StoredSession, RESUME_S_MAX)
+            if stored is not None and not (stored.recap or stored.tried):
+                result = await self._records.get(("result", msisdn), StoredSession, RESUME_S_MAX)
+                stored = result if result is not None and _is_later_step(result, stored) else stored
         except StoreDownError:
             return None
         if stored is None or (stored.origin.has_id_of(origin) and not origin.follows_ms):
@@ -183,3 +191,8 @@ class DroppedSessions:
             return await self._records.is_foreign(("dropped", msisdn))
         except StoreDownError:
             return False
+
+
+def _is_later_step(result: StoredSession, unfinished: StoredSession) -> bool:
+    is_same_session = replace(unfinished.origin, doubted_ms=result.origin.doubted_ms) == result.origin
+    return is_same_session and result.decided_inputs > len(unfinished.inputs)

@@ -80,7 +80,7 @@ class _Call(Struct, gc=False):
             or has_pin(typed, currency, self.words.layout)
             or any(not one or fields.SECRET.accepts(one, currency) for one in typed)
         )
-        text = texts.BROKEN if may_have_paid else texts.BUSY
+        text = texts.BROKEN if may_have_paid else texts.BUSY_READING  # the session before this one may have paid
         return self.screen or Screen(self.words(text), ends=True, outcome="store_down")
 
 
@@ -191,6 +191,8 @@ class Steps:
             stored, may_be_stale = await self._records.get_session(context, SESSION_S_MAX)
         if step.tail is not None and (stored is None or stored.ended or not (stored.inputs or stored.offered)):
             return await self._begin_session(call)  # a gateway that does not say which request is the first
+        if step.tail and stored is not None and self._clock_ms() - stored.at_ms > RETRY_MS_MAX:
+            return await self._begin_session(call)  # unlike the bare code, a dial-through code is no till or amount
         call.doubt = stored.last.doubt if stored and stored.last and not stored.ended else Doubt.NONE
         # An ended session has no later step to lose, unless the next session may have the same number.
         is_final = stored is not None and stored.ended and step.session_id and not gateway.reuses_session_ids
@@ -290,6 +292,7 @@ class Steps:
         if step.session_id and not gateway.carries_token:
             stored = await self._records.get(context, StoredSession, SESSION_S_MAX)
             if stored is not None and not stored.ended and now_ms - stored.at_ms < REPLAY_MS_MAX:
+                call.stored = stored
                 return SessionPosition(stored.origin, stored.inputs, stored.offered)
             retry_ms_max = REPLAY_MS_MAX if gateway.reuses_session_ids else RETRY_MS_MAX
             if stored is not None and now_ms - stored.at_ms < retry_ms_max:

@@ -8,10 +8,11 @@ from node.ledger.columns import Column
 from tests.service.one_node import PIN
 from tests.ussd_edge.edge import SharedStore, running_edge
 from tests.ussd_edge.streets import FARE
-from tests.ussd_edge.wires import WIRES, Arkesel, Nalo, Safaricom, replay
+from tests.ussd_edge.wires import WIRES, AfricasTalking, Airtel, Arkesel, Hubtel, Nalo, Safaricom, replay
 from ussd_edge.app import GatewaySettings
 from ussd_edge.menu import texts
 from ussd_edge.septets import length
+from ussd_edge.store import EmbeddedStore
 
 HINT = "Same again? Start with 0.\n"
 PAUSE = f"{texts.COUNTED_ONCE}\n99 Continue"
@@ -131,3 +132,38 @@ async def test_copies_that_arrive_after_a_later_input_are_neither_values_nor_pin
         assert shown.text.startswith("Paid KES 1,500.00")
         await replay(phone, edge, sent[2])
         assert (await Arkesel(session="next").dial(edge)).text.startswith("Last payment")
+
+
+@pytest.mark.parametrize("store", [EmbeddedStore, SharedStore])
+@pytest.mark.parametrize("wire", [AfricasTalking, Safaricom, Hubtel])
+async def test_a_late_copy_does_not_make_a_paid_session_unfinished(streets, wire, store):
+    async with streets.edge(store()) as edge:
+        phone = wire()
+        await phone.dial(edge)
+        await keys(streets, edge, phone, " ".join([*FARE, PIN]))
+        for number, call in enumerate(phone.sent[2:-1]):
+            streets.pass_s(3)
+            await replay(phone, edge, call)
+            assert (await wire(session=f"next{number}").dial(edge)).text.startswith("Last payment")
+        later = wire(session="later")
+        await later.dial(edge)
+        await keys(streets, edge, later, " ".join(FARE[:2]))
+        assert (await wire(session="last").dial(edge)).text.startswith("Not finished: Pay till.")
+    assert streets.fares == 1
+
+
+async def test_a_wrong_pin_counts_once_although_a_copy_of_the_dial_precedes_its_retry(streets):
+    async with streets.edge() as edge:
+        phone = Arkesel()
+        await phone.dial(edge)
+        await keys(streets, edge, phone, " ".join([*FARE, "1357"]))
+        await replay(phone, edge, phone.sent[0])
+        streets.pass_s(2)
+        assert "2 tries left" in (await replay(phone, edge, phone.sent[-1])).text
+
+
+async def test_airtels_dial_through_code_is_no_input_of_an_abandoned_session_with_its_number(streets):
+    async with streets.edge() as edge:
+        await Airtel().journey(edge, *FARE)
+        streets.pass_s(16)
+        assert (await Airtel().dial(edge, "2*123456*70")).text.startswith("Pay KES 70.00")

@@ -199,7 +199,7 @@ async def test_it_can_be_dialled_in_one_go(wire: NewWire, edge: Edge) -> None:
 async def test_without_a_store_nothing_is_promised(edge: Edge) -> None:
     assert isinstance(edge.store, WatchedStore)
     edge.store.is_down = True
-    assert await edge.asked(AfricasTalking()) == texts.BUSY
+    assert await edge.asked(AfricasTalking()) == texts.BUSY_READING
     assert edge.paid() == []
 
 

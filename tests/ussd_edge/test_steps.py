@@ -245,7 +245,7 @@ async def test_without_its_store_the_edge_serves_whom_it_can(wire: NewWire, node
             assert len(node.paid) == 1
         else:
             # Airtel's first request looks like any other, which may have paid and be sent again.
-            assert shown == Shown(texts.BROKEN if wire is Airtel else texts.BUSY, ends=True)
+            assert shown == Shown(texts.BROKEN if wire is Airtel else texts.BUSY_READING, ends=True)
             assert node.batches == []
 
 

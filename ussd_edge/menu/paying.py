@@ -206,14 +206,11 @@ def _pay(state: MenuState, order: Order, pin: str) -> Asking[Mark]:
         return (yield from identity.change_pin_here(state, pin)) or _ending(state, order, answer)
     if answer.status == "same_payment_was_just_made":
         return InputResult(refused(state.words, answer), state.filled_in)
-    if _is_of_last_field(state, answer.status) and (state.offer is not None or not state.is_newest):
+    is_of_amount = answer.status in quoting.OF_AMOUNT and state.place.form[-1] is fields.AMOUNT
+    if (is_of_amount or answer.status == "voucher_secret_wrong") and (state.offer is not None or not state.is_newest):
         text = f"{state.words(texts.NOT_PAID)} {refused(state.words, answer, order)}"
         return InputResult(text, state.filled_in[:-1], digest=(yield asks.AskDigest(pin)).digest)
     return _mark_of_payment(state, order, answer)
-
-
-def _is_of_last_field(state: MenuState, status: str) -> bool:
-    return status == "voucher_secret_wrong" or (status in quoting.OF_AMOUNT and state.place.form[-1] is fields.AMOUNT)
 
 
 def _answer(state: MenuState, order: Order, text: str) -> Asking[Mark]:

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from smpplib import consts
 
+from ussd_edge import septets
 from ussd_edge.smpp import alphabets
 from ussd_edge.smpp.connection import USSD_SERVICE_OP, DeliverSm
 from ussd_edge.smpp.link import Login
@@ -67,13 +68,16 @@ def submitted(answer: UssdReply, settings: LinkSettings) -> dict[str, object]:
 
 
 def encoded(text: str, alphabet: str = alphabets.GSM) -> tuple[bytes, int]:
-    """Return at most 254 octets and their data_coding: the centre's alphabet if it has every character, otherwise
-    UCS-2.
+    """Return at most 254 octets and their data_coding.
+
+    If the centre's alphabet lacks a character, a short screen is sent in UCS-2, and a long one loses its accents.
     """
     try:
         return alphabets.encode(text, alphabet)[:MESSAGE_BYTES_MAX], alphabets.DEFAULT_CODING
     except UnicodeError:
-        return text.encode(alphabets.UCS2)[:MESSAGE_BYTES_MAX], alphabets.UCS2_CODING
+        if len(wide := text.encode(alphabets.UCS2)) <= 2 * septets.SCREEN_UCS2_CHARACTERS_MAX:
+            return wide, alphabets.UCS2_CODING
+        return encoded(septets.without_marks(septets.to_gsm(text)).encode("ascii", "replace").decode(), alphabet)
 
 
 def delivered(pdu: DeliverSm, settings: LinkSettings) -> Delivered:

@@ -205,7 +205,6 @@ async def test_an_input_may_come_as_message_payload(world: World) -> None:
 def test_a_text_that_no_gsm_phone_has_goes_as_ucs_2() -> None:
     assert encoded("Fee €5") == (b"Fee \x1be5", 0)
     assert encoded("ẹ") == (b"\x1e\xb9", 8)
-    assert len(encoded("ẹ" * 200)[0]) == 254
 
 
 GOOD = """
