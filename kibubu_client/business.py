@@ -21,6 +21,8 @@ SUBMISSIONS_IN_CALL_MAX, LOOKUPS_IN_CALL_MAX = 512, 100
 CALLS_IN_FLIGHT_MAX = 2  # the node processes one call while the other waits for the next micro-batch
 SUBMISSION_INTERVAL_MAX_S = 0.1
 _WEIGHT_BYTES = 1_024  # a large submission counts as several, so that a call fits in one gRPC message
+# Each of these needs log entries of its own, for which the rest of its call waits. A batch's slice has no order.
+_SLOW_ORDERS = frozenset({"register_customer", "change_account", "submit_batch", None})
 
 
 class BusinessCalls(Calls):
@@ -41,19 +43,25 @@ class BusinessCalls(Calls):
     def __init__(self, addresses: Sequence[str], tls: TlsFiles, *, deadline_s: float = 10.0) -> None:
         super().__init__(addresses, tls, deadline_s=deadline_s)
         self._submissions = self._batcher(self._send_submissions, SUBMISSIONS_IN_CALL_MAX, CALLS_IN_FLIGHT_MAX)
+        self._slow_submissions = self._batcher(self._send_unpaced, SUBMISSIONS_IN_CALL_MAX, CALLS_IN_FLIGHT_MAX)
         self._lookups = self._batcher(self._send_lookups, LOOKUPS_IN_CALL_MAX, CALLS_IN_FLIGHT_MAX)
 
     async def submit_operation(self, submission: Submission) -> Answer:
         """Submit an operation, and return once it is in the log. Sending it again is always safe."""
         weight = 1 + submission.ByteSize() // _WEIGHT_BYTES
-        return await self._submissions.submit(submission, time.monotonic() + self._deadline_s, weight)
+        batcher = self._slow_submissions if submission.order.WhichOneof("kind") in _SLOW_ORDERS else self._submissions
+        return await batcher.submit(submission, time.monotonic() + self._deadline_s, weight)
 
     async def _send_submissions(self, submissions: list[Submission], left_s: float) -> list[Answer]:
         """Send one call. Calls start a round trip apart, so a busy leader receives fewer and larger ones."""
-        request, began_s = operations_pb2.SubmitOperationsRequest(submissions=submissions), time.monotonic()
-        response = await self._call(request, operations_pb2.SubmitOperationsResponse, left_s)
+        began_s = time.monotonic()
+        answers = await self._send_unpaced(submissions, left_s)
         self._submissions.pace(min(time.monotonic() - began_s, SUBMISSION_INTERVAL_MAX_S))
-        return list(response.answers)
+        return answers
+
+    async def _send_unpaced(self, submissions: list[Submission], left_s: float) -> list[Answer]:
+        request = operations_pb2.SubmitOperationsRequest(submissions=submissions)
+        return list((await self._call(request, operations_pb2.SubmitOperationsResponse, left_s)).answers)
 
     async def get_operation(self, lookup: Lookup) -> Answer:
         weight = 1 + lookup.ByteSize() // _WEIGHT_BYTES

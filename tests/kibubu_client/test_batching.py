@@ -188,7 +188,7 @@ async def test_a_paced_batcher_sends_the_next_batch_before_the_callers_of_the_la
 @pytest.mark.parametrize(("took_s", "interval_s"), [(0.002, 0.002), (5, business.SUBMISSION_INTERVAL_MAX_S)])
 async def test_submissions_are_paced_by_the_last_round_trip(monkeypatch, took_s, interval_s) -> None:
     monkeypatch.setattr(business, "time", Mock(monotonic=Mock(side_effect=[0, took_s])))
-    client = Mock(_call=AsyncMock(return_value=Mock(answers=[])))
+    client = Mock(_send_unpaced=AsyncMock(return_value=[]))
     await business.BusinessCalls._send_submissions(client, [], 10)
     client._submissions.pace.assert_called_once_with(interval_s)
 

@@ -59,7 +59,7 @@ def result_callback(operation: Operation) -> RenderedCallback:
     }
     if operation.state == operations.STATE_COMPLETED:
         is_enquiry = context.kind == "enquiry"
-        parameters = context.parameters if is_enquiry else _PARAMETERS[context.kind](operation.transaction)
+        parameters = _of_enquiry(operation, context) if is_enquiry else _PARAMETERS[context.kind](operation.transaction)
         result["ResultParameters"] = {"ResultParameter": _items(parameters)}
     result["ReferenceData"] = {"ReferenceItem": _references(operation, context)}
     url = context.timeout_url if operation.refusal.reason == REASON_EXPIRED else ""
@@ -87,6 +87,11 @@ def _balance_after(paid: Transaction) -> str:
     """Format the balance after a payment, or return "" if the key may not read it."""
     is_known = paid.HasField("balance_minor")
     return _balance_line("Utility", paid.currency, paid.balance_minor, paid.balance_minor) if is_known else ""
+
+
+def _of_enquiry(operation: Operation, context: DarajaContext) -> Mapping[str, object]:
+    names = map(formats.public_name, operation.order.notice.parties)
+    return context.parameters | dict(zip(("DebitPartyName", "CreditPartyName"), names, strict=False))
 
 
 def _of_b2c(paid: Transaction) -> dict[str, object]:
@@ -145,6 +150,7 @@ def balance_result(account: Account, now_ns: int) -> dict[str, str | int]:
 
 
 def status_result(original: Operation) -> dict[str, str | int]:
+    """Return a status query's result without the parties' names, because a context is neither encrypted nor erased."""
     paid = original.transaction
     is_reversed = 0 < paid.amount_minor <= paid.returned_minor
     parameters: dict[str, str | int] = {
@@ -157,8 +163,8 @@ def status_result(original: Operation) -> dict[str, str | int]:
     if paid.receipt:
         parameters |= {
             "Amount": amount_text(paid.amount_minor, paid.currency),
-            "DebitPartyName": formats.public_name(paid.payer),
-            "CreditPartyName": formats.public_name(paid.payee),
+            "DebitPartyName": paid.payer.number,
+            "CreditPartyName": paid.payee.number,
             "DebitPartyCharges": amount_text(paid.fee_minor, paid.currency),
             "InitiatedTime": formats.timestamp(original.create_time_ns or paid.pay_time_ns, paid.currency),
             "FinalisedTime": formats.timestamp(original.end_time_ns or paid.pay_time_ns, paid.currency),
@@ -207,7 +213,9 @@ async def status(request: Request) -> Response:
         if error.refusal.reason != REASON_NOT_FOUND:
             raise
         return await _report(request, fields, Order(refused=error.refusal), {})
-    return await _report(request, fields, Order(notice=Notice()), status_result(original))
+    paid = original.transaction
+    notice = Notice(parties=[paid.payer, paid.payee] if paid.receipt else [])
+    return await _report(request, fields, Order(notice=notice), status_result(original))
 
 
 async def _original(request: Request, fields: Fields) -> Operation:
@@ -215,7 +223,7 @@ async def _original(request: Request, fields: Fields) -> Operation:
 
     Client libraries require TransactionID, so callers often send a placeholder in it.
     """
-    references = [fields.text(name) for name in _CONVERSATION_FIELDS if name in fields]
+    references = [fields.text(name, or_number=True) for name in _CONVERSATION_FIELDS if name in fields]
     lookups: list[dict[str, Any]] = []
     if "TransactionID" in fields or not references:
         lookups.append({"receipt": fields.text("TransactionID")})

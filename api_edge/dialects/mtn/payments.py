@@ -6,6 +6,7 @@ Each is created and read by the caller's UUID.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from decimal import Decimal
 from typing import Any
 
 import msgspec
@@ -98,7 +99,8 @@ async def create(resource: str, read_order: ReadOrder, request: Request) -> Resp
     key, fields, url = reference_id(request), request.fields(), request.header("X-Callback-Url")
     order = await read_order(request, fields)
     notes = {name: fields.text(name, "", or_number=True) for name in _NOTES}
-    echo = {"amount": str(fields.value("amount")), "currency": fields.text("currency"), **notes}
+    amount = f"{sent:f}" if isinstance(sent := fields.value("amount"), Decimal) else str(sent)  # without an exponent
+    echo = {"amount": amount, "currency": fields.text("currency"), **notes}
     await request.submit(
         order, key, callback_url=url, callback_field="X-Callback-Url",
         context=json_bytes(MtnContext(resource, echo)), content=json_bytes([resource, notes, url]),

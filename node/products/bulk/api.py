@@ -12,6 +12,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from functools import partial
 from itertools import count
+from typing import cast
 
 from kibubu.business.v1 import accounts_pb2
 from kibubu.business.v1 import operations_pb2 as pb
@@ -326,24 +327,19 @@ class DecideBatchKind(OrderKind):
 
     def __init__(self, parts: NodeParts) -> None:
         self._operations = parts.operations
-        self.prepare = self._decide
 
-    async def _decide(self, key: ApiKey, operation: Operation) -> None:
+    def begin(self, draft: Draft, key: ApiKey, operation: Operation) -> None:
         parties.require(key, RIGHT_APPROVE)
-        answer = await self._operations.write(partial(self._decide_in, key, operation))
-        if answer.HasField("refusal"):
-            raise RefusedError(answer.refusal.reason, "batch_id", answer.refusal.sentence)
-
-    def _decide_in(self, key: ApiKey, operation: Operation, draft: OperationBatch) -> pb.Answer:
-        order = operation.order.decide_batch
+        order, in_batch = operation.order.decide_batch, cast("OperationBatch", draft)
         decision = pb.DECISION_APPROVE if order.approve else pb.DECISION_REJECT
         operation_id = batch_operation(draft, key, order.batch_id).operation_id
         try:
-            return self._operations.decide_in(draft, operation_id, decision, key.holder, key)
+            answer = self._operations.decide_in(in_batch, operation_id, decision, key.holder, key)
         except RefusedError as error:
             raise RefusedError(error.refusal.reason, "batch_id", error.refusal.sentence) from None
-
-    def begin(self, draft: Draft, key: ApiKey, operation: Operation) -> None:
-        decided = batch_operation(draft, key, operation.order.decide_batch.batch_id)
-        operation.state, operation.account_number = STATE_COMPLETED, decided.account_number
-        operation.batch.CopyFrom(described_batch(draft, decided))
+        if answer.HasField("refusal"):  # Raising it would roll back the batch's advance, such as its expiry.
+            operation.refusal.CopyFrom(RefusedError(answer.refusal.reason, "batch_id", answer.refusal.sentence).refusal)
+            operation.state = STATE_FAILED
+        else:
+            operation.state, operation.account_number = STATE_COMPLETED, answer.operation.account_number
+            operation.batch.CopyFrom(described_batch(draft, answer.operation))

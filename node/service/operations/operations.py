@@ -38,6 +38,7 @@ from node.service.rpc.admission import Admission
 from node.service.rpc.guard import Guard
 from node.service.rpc.raft_waits import ReadBarrier
 from node.service.settings.key_ring import KeyRing
+from node.storage.archive.catalog import ArchiveError
 
 T = TypeVar("T")
 _Shown = tuple[Operation, ApiKey]  # an operation, and the key to which it is shown
@@ -50,6 +51,9 @@ _COPIED = (  # the fields that an operation takes from its submission, with thei
     ("short_code", limits.NUMBER_CHARACTERS_MAX),
 )
 _FAULT = common.Refusal(reason=common.REASON_UNAVAILABLE, sentence="internal error; nothing was applied")
+_UNREADABLE = common.Refusal(
+    reason=common.REASON_UNKNOWN_OUTCOME, sentence="the outcome is unknown, because an archive file cannot be read"
+)
 
 
 class Operations:
@@ -113,11 +117,11 @@ class Operations:
                     kind = self._lifecycle.kind_of(new)
                 unread.setdefault(kind, []).append(new)
                 changes.append(partial(self._submit, key, answer, new, submission, is_keyed, unread))
-            except RefusedError as error:
+            except (RefusedError, ArchiveError) as error:
                 changes.append(partial(_refuse, error))
         for answer, result in zip(answers, await self.writer.write_all(changes), strict=True):
             if isinstance(result, Exception):
-                answer.CopyFrom(_refusal_for(result))
+                answer.CopyFrom(refusal_for(result))
             elif result is not None:
                 self.show(*result)
         return answers
@@ -212,7 +216,7 @@ class Operations:
         """Approve, reject or cancel an operation. `operator` is a certificate's name, which replaces the credential."""
         (result,) = await self.writer.write_all([partial(self._decide, request, operator)])
         if isinstance(result, Exception):
-            return _refusal_for(result)
+            return refusal_for(result)
         key, answer = result
         if answer.HasField("operation"):
             self.show(answer.operation, key)
@@ -248,11 +252,13 @@ class Operations:
         return Answer(refusal=error.refusal)  # Raising the error would roll back the advance.
 
 
-def _refusal_for(error: Exception) -> Answer:
+def refusal_for(error: Exception) -> Answer:
+    if isinstance(error, ArchiveError):  # The request may be the retry of a payment whose operation is archived.
+        return Answer(refusal=_UNREADABLE)
     return Answer(refusal=error.refusal if isinstance(error, RefusedError) else _FAULT)
 
 
-def _refuse(error: RefusedError, _: OperationBatch) -> None:
+def _refuse(error: Exception, _: OperationBatch) -> None:
     raise error
 
 

@@ -100,7 +100,7 @@ def _parties(record: Named) -> Sequence[Party]:
             payment = record.transaction
             sides = payment.payer, payment.payee
             return (*sides, payment.requester) if payment.HasField("requester") else sides
-        return record.account.party, *_parties(record.consent), *_parties(record.bill)
+        return record.account.party, *_parties(record.consent), *_parties(record.bill), *record.order.notice.parties
     if isinstance(record, Consent):
         return record.account, record.payee, *record.redeemers
     if isinstance(record, Bill):

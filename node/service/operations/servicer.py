@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from typing import Any
 
 from kibubu.business.v1 import operations_pb2 as pb
@@ -9,7 +10,7 @@ from kibubu.business.v1 import operations_pb2_grpc
 
 from node.service.api_keys.keys import Keys
 from node.service.operations.operation_limits import LOOKUPS_IN_CALL_MAX, SUBMISSIONS_IN_CALL_MAX
-from node.service.operations.operations import Operations
+from node.service.operations.operations import Operations, refusal_for
 from node.service.operations.parties import key_of
 from node.service.operations.reading import OperationReader
 from node.service.operations.refusals import RefusedError
@@ -17,6 +18,9 @@ from node.service.rpc.auth import person_of, role_of
 from node.service.rpc.codec import check_count
 from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
+from node.storage.archive.catalog import ArchiveError
+
+_log = logging.getLogger("kibubu.service")
 
 
 class OperationsServicer(Servicer, operations_pb2_grpc.OperationsServiceServicer):
@@ -43,6 +47,9 @@ class OperationsServicer(Servicer, operations_pb2_grpc.OperationsServiceServicer
             return pb.Answer(operation=self._operations.show(self._reading.get(key, lookup), key))
         except RefusedError as error:
             return pb.Answer(refusal=error.refusal)
+        except ArchiveError as error:  # The call's other lookups may be other businesses'.
+            _log.error("an operation cannot be read: %s", error)
+            return refusal_for(error)
 
     async def ListOperations(self, request: pb.ListOperationsRequest, context: Any) -> pb.ListOperationsResponse:
         await self._barrier()

@@ -12,7 +12,8 @@ from node.service.operations import operation_limits as limits
 from node.service.operations import stored
 from node.service.operations.stored import OPERATION
 from node.service.rpc.errors import QueueFullError
-from tests.service.operations.shop import AbortedError, Shop, ending, pay
+from node.storage.archive.catalog import ArchiveError
+from tests.service.operations.shop import AbortedError, Context, Shop, ending, pay
 
 NOTICE = pb.Order(notice=pb.Notice())
 
@@ -134,3 +135,20 @@ async def test_answers_of_one_call_keep_their_order_and_a_refusal_shows_no_opera
     assert (too_long.refusal.field, conflicting.refusal.field) == ("short_code", "idempotency_key")
     assert not too_long.HasField("operation")
     assert not conflicting.HasField("operation")
+
+
+async def test_an_unreadable_operation_has_an_unknown_outcome_and_fails_no_other(shop, monkeypatch):
+    orders = {name: pay(shop.till, shop.customer) for name in ("old", "new")}
+    old, _ = [await shop.run(order, idempotency_key=name) for name, order in orders.items()]
+    decode = stored.OPERATION.decode
+
+    def unless_old(body):
+        if old.operation_id in body:
+            raise ArchiveError("the file is missing")
+        return decode(body)
+
+    monkeypatch.setattr(stored.OPERATION, "decode", unless_old)
+    retries = await shop.submit_all([shop.submission(order, idempotency_key=name) for name, order in orders.items()])
+    lookups = [pb.Lookup(credential=shop.credential, dialect="test", idempotency_key=name) for name in orders]
+    found = await shop.business.servicer.GetOperations(pb.GetOperationsRequest(lookups=lookups), Context())
+    assert [*map(ending, retries)] == [*map(ending, found.answers)] == ["unknown_outcome", "completed"]

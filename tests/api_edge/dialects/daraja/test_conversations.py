@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+
 from kibubu.business.v1.keys_pb2 import RIGHT_PAY_OUT
+from kibubu.raft.v1 import raft_pb2
 
 from node.ledger.columns import AccountKind
 from tests.api_edge.running import auth_of
@@ -73,3 +76,30 @@ async def test_what_no_second_person_decides_goes_to_the_timeout_url(shop: Shop)
     await shop.converse(PartyA=till.number)
     shop.town.pass_time(shop.api.leader, 30 * 86_400)
     assert ((await shop.result("/late"))["ResultCode"], shop.gained_minor) == (1019, 0)
+
+
+async def test_a_numeric_conversation_id_can_be_queried(shop):
+    await shop.converse(OriginatorConversationID=12345)
+    receipt = (await shop.result())["TransactionReceipt"]
+    await shop.converse(STATUS, OriginalConversationID=12345)
+    assert (await shop.result())["ReceiptNo"] == receipt
+
+
+async def test_the_name_in_a_status_result_is_not_logged_and_is_erased(shop):
+    store = shop.town.node.store
+    shop.town.node.encrypt()
+    first = store.applied_position + 1
+    await shop.converse()
+    paid = await shop.result()
+    await shop.converse(STATUS, TransactionID=paid["TransactionID"])
+    assert (await shop.result())["CreditPartyName"] == paid["ReceiverPartyPublicName"]
+    name = paid["ReceiverPartyPublicName"].split(" - ")[1]
+    async with asyncio.timeout(30):
+        while name not in (await shop.http.get("/kibubu/v1/deliveries/2")).text:
+            await asyncio.sleep(0.05)
+    assert not [one for one in store.export(first, store.applied_position, 1 << 30) if name.encode() in one.entry]
+    erasure = raft_pb2.EraseAccount(account_number=shop.customers["pays"].account)
+    await shop.api.leader.admission.submit(commands=[raft_pb2.Command(request_id=b"e" * 16, erase_account=erasure)])
+    assert name not in (await shop.http.get("/kibubu/v1/deliveries/2")).text
+    await shop.http.post("/kibubu/v1/deliveries/2/resend")
+    assert name not in (await shop.receiver.next()).body.decode()

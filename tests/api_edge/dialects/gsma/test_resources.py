@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
 from uuid import uuid4
 
@@ -13,7 +14,17 @@ from api_edge.dialects.gsma.states import link_of
 from node.ledger.columns import AccountKind
 from node.payments.tariffs import DatedTariffs, tariff_of
 from node.service.limits import WINDOW_COUNTED_MAX
-from tests.api_edge.dialects.gsma.caller import OWN_REFERENCE, Caller, fault, ids, named, patch, payment, registration
+from tests.api_edge.dialects.gsma.caller import (
+    BASE,
+    OWN_REFERENCE,
+    Caller,
+    fault,
+    ids,
+    named,
+    patch,
+    payment,
+    registration,
+)
 from tests.api_edge.running import Api, auth_of
 from tests.service.taxed import TAXED, open_tax_accounts
 from tests.service.town import UGX
@@ -149,3 +160,24 @@ async def test_a_count_that_stops_early_says_so(gsma: Caller, api: Api) -> None:
     for more, header in ((WINDOW_COUNTED_MAX, None), (1, "true")):
         api.town.fund([(api.shop.account, 100)] * more)
         assert (await gsma.send("GET", path)).headers.get("X-Records-Count-Incomplete") == header
+
+
+async def test_a_payment_does_not_wait_for_registrations(gsma, api, monkeypatch):
+    is_paid, has_begun = asyncio.Event(), asyncio.Event()
+    kind = api.business.operations.kinds["register_customer"]
+    prepare = kind.prepare
+
+    async def after_the_payment(key, operation):
+        has_begun.set()
+        await is_paid.wait()
+        await prepare(key, operation)
+
+    def post(path, body):
+        return asyncio.create_task(api.http.post(BASE + path, json=body, auth=api.auth))
+
+    monkeypatch.setattr(kind, "prepare", after_the_payment)
+    registering = [post("/accounts/individual", registration(f"+25471155000{number}")) for number in range(4)]
+    paid = await post("/transactions", payment(api.shop, api.customer, "150.00", type="disbursement"))
+    await has_begun.wait()
+    is_paid.set()
+    assert [one.status_code for one in (paid, *await asyncio.gather(*registering))] == [202] * 5

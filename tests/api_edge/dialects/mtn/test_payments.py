@@ -81,3 +81,10 @@ async def test_a_new_user_takes_nobodys_key_and_copies_only_the_sandboxs(shop: S
     for _ in range(2):
         secret = (await new_key(shop.auth, REFERENCE)).json()["apiKey"]
     assert (await new_key((REFERENCE, secret), REFERENCE)).status_code == 403
+
+
+async def test_an_amount_with_an_exponent_is_repeated_without_it(shop):
+    body = f'{{"amount":1.5E3,"currency":"KES","payee":{{"partyIdType":"MSISDN","partyId":"{shop.phone}"}}}}'
+    headers = {"X-Reference-Id": REFERENCE, "X-Callback-Url": shop.receiver.url}
+    await shop.http.post("/disbursement/v1_0/transfer", content=body, headers=headers)
+    assert (await shop.callback(method="PUT"))["amount"] == "1500"

@@ -92,3 +92,19 @@ async def test_a_repeated_row_is_rejected_or_marked_in_any_part(shop: Shop, repe
     assert (submitted.batch.repeated_rows, await decide(shop, submitted)) == (paid - 2, "completed")
     await shop.later(submitted)
     assert (shop.gained(shop.customer), shop.gained(shop.friend)) == (paid * 1_000, PART_ROWS_MAX * 1_000)
+
+
+async def test_a_decision_that_is_refused_for_its_idempotency_key_approves_nothing(shop):
+    batches = [await shop.run(batch(row(payee))) for payee in (shop.customer, shop.friend)]
+    same = {"credential": shop.key(holder="baraka"), "idempotency_key": "one"}
+    decisions = [order(decide_batch={"batch_id": one.batch.batch_id, "approve": True}) for one in batches]
+    answers = await shop.submit_all([shop.submission(one, **same) for one in decisions])
+    assert [*map(ending, answers)] == ["completed", "duplicate"]
+    assert [ending(await shop.later(one)) for one in batches] == ["completed", "pending"]
+
+
+async def test_a_late_approval_fails_and_the_batch_expires(shop):
+    submitted = await shop.run(batch(row(shop.customer)))
+    shop.town.pass_time(shop.leader, 30 * DAY_S)
+    assert await decide(shop, submitted) == "wrong_state"
+    assert (ending(await shop.later(submitted)), shop.gained(shop.customer)) == ("expired", 0)

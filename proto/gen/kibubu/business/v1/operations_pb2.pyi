@@ -325,12 +325,19 @@ class Notice(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    PARTIES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def parties(self) -> _containers.RepeatedCompositeFieldContainer[_common_pb2.Party]:
+        """The parties that the callback names. As in a transaction, a customer's name is not stored, but added when shown."""
+
     def __init__(
         self,
+        *,
+        parties: _abc.Iterable[_common_pb2.Party] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["parties", b"parties"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
