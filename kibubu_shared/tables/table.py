@@ -33,6 +33,7 @@ class ReadOptions:
     sheet: str = ""
     names_flags: bool = True  # whether error messages may suggest command-line flags
     allows_other_sheets: bool = True  # whether a sheet may be left unread, although the user has chosen none
+    fills_merged: bool = False  # whether a merged cell applies to all its lines; for a payout, it may be their total
 
 
 AS_FOUND = ReadOptions()
@@ -213,11 +214,12 @@ def _opened(
         filled_max = scale * limits.FILLED_LINES_MAX
         return ",", workbooks.sheet_lines(
             content, name, columns, saved.sheet, filled_max, names_flags=saved.names_flags,
-            allows_other_sheets=saved.allows_other_sheets, scale=scale,
+            allows_other_sheets=saved.allows_other_sheets, fills_merged=saved.fills_merged, scale=scale,
         )  # fmt: skip
     text = text_files.decoded(content, saved.encoding, names_flags=saved.names_flags).rstrip()
     if workbooks.is_markup_table(text):
-        return "\t", workbooks.markup_lines(text)  # Unlike a comma, a tab implies no decimal mark.
+        # Unlike a comma, a tab implies no decimal mark.
+        return "\t", workbooks.markup_lines(text, fills_merged=saved.fills_merged)
     if max(text.count("\n"), text.count("\r")) >= limits.LINES_MAX:
         raise TableError(f"{name}: at most {limits.LINES_MAX:,} lines")
     head = text[: text_files.HEAD_BYTES]

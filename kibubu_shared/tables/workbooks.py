@@ -11,7 +11,7 @@ import io
 import re
 import warnings
 import zipfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from decimal import Decimal
 from html.parser import HTMLParser
@@ -28,6 +28,9 @@ ZIP, _OLD_EXCEL = b"PK\x03\x04", b"\xd0\xcf\x11\xe0"
 # Matches a formula that a program wrote and no spreadsheet has calculated. openpyxl would report an empty cell.
 _NO_VALUE = re.compile(rb'<c r="(\w+)"(?: s="\d+"| t="n")*><f[^<]*</f>(?:<v ?/>|<v></v>)?</c>')
 _READ_WHOLE = ("xl/styles.xml", "xl/workbook.xml", "[Content_Types].xml")
+_MERGED = re.compile(rb'mergeCell ref="([A-Z]{1,3})([0-9]{1,7}):[A-Z]{1,3}([0-9]{1,7})"')
+_LITERAL = re.compile(r'"[^"]*"|\\.')  # text that a number format shows as it is
+Merges = dict[tuple[int, int], int]  # the last line of each merged cell, by its first line and its column's index
 _SHOWN_CURRENCY = re.compile(r'\[\$([A-Z]{3})[\]-]|"([A-Z]{3}) ?"')
 
 
@@ -35,7 +38,7 @@ def is_markup_table(text: str) -> bool:
     return text.lstrip().startswith("<") and _MARKUP_TABLE.search(text) is not None
 
 
-def markup_lines(text: str) -> Iterator[Cells]:
+def markup_lines(text: str, *, fills_merged: bool = False) -> Iterator[Cells]:
     """Yield the rows of all tables in a page, numbered from 1."""
     if text.count("<") > limits.CELLS_MAX:
         raise TableError(f"a web page has at most {limits.CELLS_MAX:,} tags")
@@ -45,7 +48,21 @@ def markup_lines(text: str) -> Iterator[Cells]:
         parser.close()
     except AssertionError as error:  # html.parser reports a malformed declaration this way
         raise TableError("the file is not valid HTML: open it in a spreadsheet and save it as .xlsx") from error
-    yield from enumerate((["".join(cell) for cell in row] for row in parser.rows), 1)
+    lines = enumerate((["".join(cell) for cell in row] for row in parser.rows), 1)
+    yield from _filled_down(lines, parser.merges) if fills_merged else lines
+
+
+def _filled_down(lines: Iterable[Cells], merges: Merges) -> Iterator[Cells]:
+    """Repeat the text of each merged cell in the lines that it covers, unless a line is otherwise empty."""
+    above: dict[int, tuple[int, str]] = {}
+    for number, cells in lines:
+        if any(cells):
+            for at, (last, text) in above.items():
+                if number <= last:
+                    cells.extend([""] * (at + 1 - len(cells)))
+                    cells[at] = text
+            above |= {at: (merges[number, at], text) for at, text in enumerate(cells) if (number, at) in merges}
+        yield number, cells
 
 
 class _TableParser(HTMLParser):
@@ -57,6 +74,8 @@ class _TableParser(HTMLParser):
         self._cell: list[str] | None = None
         self._cells_total = 0
         self._spanned = 0  # the further columns that the last cell covers
+        self._covered: dict[int, int] = {}  # by column: the last row that a cell from above covers
+        self.merges: Merges = {}
 
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
         tag = tag.removeprefix("ss:")
@@ -65,21 +84,27 @@ class _TableParser(HTMLParser):
             self._cell, self._spanned = None, 0
         elif tag in _CELLS and self.rows:
             self._start_cell({name: int(value) for name, value in attrs if value and _is_small_number(value)})
+        elif tag in ("table", "tbody", "tfoot"):
+            self._covered.clear()
         elif tag in _HIDDEN:
             self._cell = None
         elif tag in ("br", "p", "div"):
             self.handle_data(" ")
 
     def _start_cell(self, numbers: dict[str, int]) -> None:
-        row = self.rows[-1]
-        added = 1 + max(self._spanned, numbers.get("ss:index", 0) - 1 - len(row))
+        row, number = self.rows[-1], len(self.rows)
+        at = max(len(row) + self._spanned, numbers.get("ss:index", 0) - 1)
+        while self._covered.get(at, 0) >= number:
+            at += 1
+        added = at + 1 - len(row)
         self._cells_total += added
         if len(row) + added > limits.COLUMNS_MAX or self._cells_total > limits.CELLS_MAX:
-            raise TableError(
-                f"line {len(self.rows)}: at most {limits.COLUMNS_MAX} columns and {limits.CELLS_MAX:,} cells"
-            )
+            raise TableError(f"line {number}: at most {limits.COLUMNS_MAX} columns and {limits.CELLS_MAX:,} cells")
         row.extend([] for _ in range(added))
         self._cell, self._spanned = row[-1], max(numbers.get("colspan", 1) - 1, numbers.get("ss:mergeacross", 0))
+        if below := max(numbers.get("rowspan", 1) - 1, numbers.get("ss:mergedown", 0)):
+            self.merges[number, at] = number + below
+            self._covered |= dict.fromkeys(range(at, min(at + self._spanned, limits.COLUMNS_MAX) + 1), number + below)
 
     def handle_endtag(self, tag: str) -> None:
         if tag.removeprefix("ss:") in (*_CELLS, *_ROWS, "table"):
@@ -100,6 +125,7 @@ class BinarySheet:
     def __init__(self, sheet: Any) -> None:
         self._sheet = sheet
         self.title, self.sheet_state = sheet.name, "hidden" if sheet.visibility else "visible"
+        self.merges: Merges = {(top + 1, left): bottom for top, bottom, left, _ in sheet.merged_cells}
 
     def rows(self) -> Iterator[list[tuple[object, str]]]:
         """Yield the value and the number format of each cell, row by row."""
@@ -155,19 +181,24 @@ def sheet_lines(
     *,
     names_flags: bool = False,
     allows_other_sheets: bool = True,
+    fills_merged: bool = False,
     scale: int = 1,
 ) -> Iterator[Cells]:
     """Yield the lines of the named sheet, or else of the sheet that has the columns. Raise TableError on failure."""
     import openpyxl  # slow to import, and most tables are text
 
+    def lines_of(sheets: Sequence[Any]) -> Iterator[Cells]:
+        chosen = _chosen(sheets, columns, sheet, names_flags, allows_other_sheets)
+        return _filled_down(_lines(chosen), _merges(chosen)) if fills_merged else _lines(chosen)
+
     try:
         if content.startswith(_OLD_EXCEL):
-            yield from _lines(_chosen(binary_sheets(content), columns, sheet, names_flags, allows_other_sheets))
+            yield from lines_of(binary_sheets(content))
             return
         _check_archive(content, name, filled_max, scale)
         with io.BytesIO(content) as file, warnings.catch_warnings(action="ignore"):  # warnings about unknown styles
             book = openpyxl.load_workbook(file, read_only=True, data_only=True, keep_links=False)
-            yield from _lines(_chosen(book.worksheets, columns, sheet, names_flags, allows_other_sheets))
+            yield from lines_of(book.worksheets)
     except TableError:
         raise
     except Exception as error:  # a damaged file can make either library raise anything
@@ -247,6 +278,16 @@ def _lines(sheet: Any) -> Iterator[Cells]:
         yield number, [_text(*cell) for cell in cells]
 
 
+def _merges(sheet: Any) -> Merges:
+    from openpyxl.utils import column_index_from_string
+
+    if isinstance(sheet, BinarySheet):
+        return sheet.merges
+    with sheet._get_source() as xml:  # openpyxl does not report the merged cells of a streamed sheet
+        found = _MERGED.findall(xml.read())
+    return {(int(top), column_index_from_string(left.decode()) - 1): int(bottom) for left, top, bottom in found}
+
+
 def _text(value: object, number_format: str) -> str:
     if isinstance(value, datetime):
         return value.isoformat(" ").removesuffix(" 00:00:00")
@@ -254,7 +295,7 @@ def _text(value: object, number_format: str) -> str:
         return "" if value is None else str(value)
     number = Decimal(f"{value:.15g}")  # a spreadsheet keeps 15 digits, so 0.1 + 0.2 is 0.3 there
     if "%" in number_format:
-        return f"{number.scaleb(2):f}%"
+        return f"{number.scaleb(2 if '%' in _LITERAL.sub('', number_format) else 0):f}%"
     # A fourth decimal shows that the point in 1.234 is not a thousands separator.
     text = f"{number:f}0" if number.as_tuple().exponent == -3 else f"{number:f}"
     currency = _SHOWN_CURRENCY.search(number_format)

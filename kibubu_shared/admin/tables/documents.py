@@ -8,13 +8,15 @@ from __future__ import annotations
 
 import re
 import tomllib
+import unicodedata
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
+from kibubu_client.amounts import currencies_named
 from kibubu_client.country_clock import OFFSET_MINUTES_MAX, OFFSET_MINUTES_MIN, clock_of
 from kibubu_client.currencies import Currency, currency_of
 from kibubu_shared.admin.money import plain
@@ -22,7 +24,7 @@ from kibubu_shared.admin.tables.columns import CURRENCY, NAME_TITLES, TIER_TITLE
 from kibubu_shared.admin.vocabulary import TIER_MAX
 from kibubu_shared.process.saved_text import text_of
 from kibubu_shared.tables import values
-from kibubu_shared.tables.header import Column, folded, spellings
+from kibubu_shared.tables.header import Column, folded, name_and_unit, spellings
 from kibubu_shared.tables.limits import FILE_BYTES_MAX
 from kibubu_shared.tables.problems import TableError, quoted
 from kibubu_shared.tables.table import AS_FOUND, Line, ReadOptions, Table, read_table
@@ -39,6 +41,7 @@ _MINIMUM = Column("minimum_fee", "min fee, ada ya chini, frais minimum, taxa mí
 _CAP = Column("cap", "maximum fee, max fee, ada ya juu, plafond, frais maximum, taxa máxima")
 _ROUND_TO = Column("round_to")
 _RATE_FORM = re.compile(r"[0-9]*\.?[0-9]+(?:[Ee][+-]?[0-9]{1,2})?")
+_OTHER_RATE_UNIT = re.compile(r"\b(?:bps?|basis|p[bd]b?|mille|mil|ppm|decimal|fraction)\b", re.IGNORECASE)
 _TAX = re.compile(r"tax[ _:]+(.+)", re.IGNORECASE)
 _BASES = {"fee": spellings("fees"), "amount": spellings("value")}
 _ANSWERS = {"yes": spellings("true, included, ndiyo, oui, sim"), "no": spellings("false, added, hapana, non, não")}
@@ -71,7 +74,7 @@ _OF_TARIFF: Readers = {
     Column("utc_offset_minutes"): lambda text: values.whole(text, OFFSET_MINUTES_MIN, OFFSET_MINUTES_MAX),
 }
 _OF_KIND: Readers = {
-    Column("bearer"): str.lower,
+    Column("bearer", "fee bearer, paid by, borne by"): str.lower,
     Column("customer_percent"): _percent,
     Column("stop_s"): lambda text: values.whole(text, 0, 120),
     Column("rounding", "arrondi, arredondamento"): _key,
@@ -92,6 +95,7 @@ def tariff_content(table: Table) -> tuple[dict[str, Any], dict[str, int]]:
     The table has one line for each band of a fee, a commission or a tax. A value shared by many lines may be written
     only once.
     """
+    _check_rate_unit(table)
     content, by_kind = _settings(table, table.lines, _OF_TARIFF), _by_kind(table)
     places: dict[str, int] = {}
     _require(table, table.lines, (CURRENCY, _DATE) if any(map(_TAX.match, by_kind)) else (CURRENCY, _DATE, _EXCISE))
@@ -119,6 +123,12 @@ def tariff_content(table: Table) -> tuple[dict[str, Any], dict[str, int]]:
             priced["bands"] = [band for _, _, band in bands]
             places |= {f"{name}.bands[{at}]": number for at, (_, number, _) in enumerate(bands)}
     return content, places
+
+
+def _check_rate_unit(table: Table) -> None:
+    title = table.header.titles[table.places[_RATE]] if _RATE in table.places else ""
+    if _OTHER_RATE_UNIT.search(name_and_unit(title)[1]) or "‰" in title:
+        raise TableError(f"line {table.header.line}: column {quoted(title)} must hold percentages, such as 0.75%")
 
 
 def _is_filled(table: Table, lines: Sequence[Line], *columns: Column) -> bool:
@@ -230,7 +240,7 @@ def _tier(table: Table, line: Line) -> dict[str, Any]:
 _TABLE_SUFFIXES = (".csv", ".tsv", ".txt", ".xlsx", ".xlsm", ".xls", ".ods")
 _AS_TABLE = {"tariff": (TARIFF_COLUMNS, tariff_content), "tiers": (TIER_COLUMNS, tiers_content)}
 _FIELD = re.compile(r"(?:[a-z_.]+\[[0-9]+\])+|\b[\w.]+(?=: is not a kind of payment)")
-_NUMBER = re.compile(r"(?:[A-Za-z]{3} ?)?[0-9][0-9., ]*(?:%|/=| ?[A-Za-z]{3})?")
+_NUMBER = re.compile(r"(?:[A-Za-z]{3} ?)?[0-9][0-9., ]*(?:%|/[=-]| ?[A-Za-z]{3})?")
 _ROUNDING = ("up", "down")
 
 
@@ -267,7 +277,7 @@ def _of_table(kind: str, path: Path, saved: ReadOptions) -> DocumentFile:
     import tomli_w
 
     columns, content_of = _AS_TABLE[kind]
-    table = read_table(path, columns, saved)
+    table = read_table(path, columns, replace(saved, fills_merged=True))
     _check_unread(table, ", ".join(column.name for column in columns))
     content, lines = content_of(table)
     table.check()
@@ -278,8 +288,15 @@ def _check_unread(table: Table, ours: str) -> None:
     """Refuse an unknown column that holds numbers, because a misspelt title would silently drop a limit or a fee."""
     for at, title in table.unread().items():
         cells = [cell for line in table.lines for cell in line.cells[at : at + 1]]
-        has_numbers = any(map(_NUMBER.fullmatch, cells))
+        has_numbers = any(map(_is_amount, cells))
         if has_numbers or any(cell.lower() in _ROUNDING for cell in cells):
             what = "numbers" if has_numbers else "a rounding"
             rule = f"holds {what} but is not a known column: remove it, or rename it to one of {ours}"
             raise TableError(f"line {table.header.line}: column {quoted(title)} {rule}")
+
+
+def _is_amount(cell: str) -> bool:
+    """Return whether a cell is a number, perhaps with a currency. A label such as `Band 1` is not."""
+    unit = re.sub(r"[0-9][0-9., ]*|/[=-]", "", cell)
+    is_currency = bool(currencies_named(unit)) or "Sc" in map(unicodedata.category, unit)
+    return bool(_NUMBER.fullmatch(cell)) or (is_currency and values.is_number(cell))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import openpyxl
 import pytest
 
 from kibubu_shared.admin.tables.documents import read_document
@@ -72,6 +73,12 @@ def test_every_way_of_saving(tmp_path: Path, way: str) -> None:
         ("tariff", TARIFF.replace("pay_bill", "name"), "line 4, kind: "),
         ("tariff", RATES.replace("0.75%", "-1%"), "line 3, percent: must be a percentage"),
         ("tariff", RATES.replace("cap", "kap"), "column 'kap' holds numbers"),
+        *(
+            ("tariff", RATES.replace("cap", "kap").replace("7.50", cell), "column 'kap' holds numbers")
+            for cell in ("₦50", "GH₵ 50", "Ksh. 50", "KShs 50/-", "50/-")
+        ),
+        ("tariff", RATES.replace("percent", "Rate (bps)"), "must hold percentages"),
+        ("tariff", RATES.replace("percent", "Rate (‰)"), "must hold percentages"),
         ("tariff", RATES.replace("rounding", "roundng"), "column 'roundng' holds a rounding"),
         ("tariff", RATES.replace("tax kinds", "tax kind"), "line 6, tax_kinds: missing"),
         ("tariff", RATES.replace("Tax VAT", ""), "line 6, tax_account: must be empty"),
@@ -102,3 +109,44 @@ def test_toml_as_windows_saves_it_under_any_name(tmp_path: Path, way: str) -> No
     assert read_document("tariff", path).body == TARIFF_TOML.encode()
     with config.reading(path, Named) as settings:
         assert settings.name == load_tariffs(path).dated[0].name == "Été"
+
+
+BANDS = [
+    ["kind", "from", "to", "fee", "percent", "fee bearer", "currency", "date", "excise", "label", "cap"],
+    ["pay till", 1, 1000, 1, 0.75, "business", "KES", "2026-12-01", 15, "Band 1", 50],
+    ["pay till", 1001, 100_000, 2, 0.75, "business", "KES", "2026-12-01", 15, "Band 2", 50],
+]
+MERGED = (0, 4, 5, 10)
+
+
+def merged_workbook(path, number_format):
+    book = openpyxl.Workbook()
+    for row in BANDS:
+        book.active.append(row)
+    book.active["E2"].number_format = number_format
+    for at in MERGED:
+        book.active.merge_cells(start_row=2, end_row=3, start_column=at + 1, end_column=at + 1)
+    book.save(path)
+
+
+def merged_page(path, span):
+    rows = [
+        "".join(f"<td>{cell}" for cell in BANDS[0]),
+        "".join(f"<td {span * (at in MERGED)}>{cell}" for at, cell in enumerate(BANDS[1])),
+        "".join(f"<td>{cell}" for at, cell in enumerate(BANDS[2]) if at not in MERGED),
+    ]
+    path.write_text("<table><tr>" + "<tr>".join(rows))
+
+
+@pytest.mark.parametrize(
+    ("write", "how"),
+    [
+        *((merged_workbook, number_format) for number_format in ("General", '0.00"%"', r"0.00\%", '0.00" %"')),
+        *((merged_page, span) for span in ("rowspan=2", 'ss:MergeDown="1"')),
+    ],
+)
+def test_merged_cells_and_a_literal_percent_sign_mean_what_they_show(tmp_path, write, how):
+    write(path := tmp_path / "tariff.xls", how)
+    clean = saved(tmp_path, "\n".join(",".join(map(str, row)) for row in BANDS))
+    assert read_document("tariff", path).body == read_document("tariff", clean).body
+    assert b'bearer = "business"' in read_document("tariff", path).body
