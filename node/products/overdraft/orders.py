@@ -86,7 +86,7 @@ def _offer(view: LedgerView, payment: StagedPayment, context: Context) -> Fundin
     """Return the draw that would cover the payment's shortfall, or None if none is needed or possible."""
     order, has_minor = payment.order, available_minor(context.payer)
     draw_minor = order.amount_minor + payment.fee.fee_minor - has_minor
-    if draw_minor <= 0:
+    if draw_minor <= 0 or order.posting.first_id:  # A payment request never borrows, whatever its kind.
         return None
     shortfall = _Shortfall(
         order.payment_id, order.terms.kind, order.payer_account, order.payee_account, has_minor, draw_minor

@@ -107,9 +107,9 @@ class PayRequests:
 
         Otherwise the customer, not the merchant, would get the refusal.
         """
-        kind = self.terms_for(payee).priced_as
+        kind, bearer = self.terms_for(payee).priced_as, self._parties.bearer(payee)
         tariff = self._tariffs.in_force(ledger, now_ns)
-        return tariff is not None and kind is not None and tariff.fee(kind, amount_minor) is not None
+        return tariff is not None and kind is not None and tariff.fee(kind, amount_minor, bearer) is not None
 
     def terms_for(self, merchant_account: int) -> KindTerms:
         is_biller = self._parties.kind_of(merchant_account) == AccountKind.PAYBILL

@@ -28,6 +28,7 @@ from node.service.payments import screening
 from node.service.payments.extensions import ORDER_MAKERS
 from node.service.payments.history import reference_beginning
 from node.service.payments.order import Order, Posting, Request
+from node.service.payments.stages.pricing import BEARER_IS_CHOSEN
 from node.service.payments.stages.validation import refusal_of_parties
 from node.service.payments.view import LedgerView
 
@@ -159,7 +160,8 @@ def check_possible(view: LedgerView, transaction: Transaction, now_ns: int, flag
     tariff = view.tariffs.in_force(view.tariffs.ledger_of(transaction.currency), now_ns)
     if tariff is None or kind not in tariff.tables:
         raise refused_by(PaymentStatus.TARIFF_MISSING)
-    if tariff.fee(kind, transaction.amount_minor) is None:
+    bearer = view.parties.bearer(payee) if kind in BEARER_IS_CHOSEN else ""
+    if tariff.fee(kind, transaction.amount_minor, bearer) is None:
         error = refused_by(PaymentStatus.AMOUNT_OUTSIDE_TARIFF)
         if transaction.amount_minor <= tariff.tables[kind].uppers_minor[-1]:
             small = refused_by(PaymentStatus.AMOUNT_UNDER_TIER_MINIMUM).refusal

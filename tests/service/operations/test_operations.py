@@ -8,6 +8,7 @@ import pytest
 from kibubu.business.v1 import operations_pb2 as pb
 from kibubu.business.v1.common_pb2 import Credential
 
+from node.payments.tariffs import DatedTariffs, tariff_of
 from node.service.operations import operation_limits as limits
 from node.service.operations import stored
 from node.service.operations.stored import OPERATION
@@ -152,3 +153,13 @@ async def test_an_unreadable_operation_has_an_unknown_outcome_and_fails_no_other
     lookups = [pb.Lookup(credential=shop.credential, dialect="test", idempotency_key=name) for name in orders]
     found = await shop.business.servicer.GetOperations(pb.GetOperationsRequest(lookups=lookups), Context())
     assert [*map(ending, retries)] == [*map(ending, found.answers)] == ["unknown_outcome", "completed"]
+
+
+async def test_a_request_is_priced_with_the_bearer_that_the_merchant_chose(shop):
+    head = 'currency="KES"\nledger=404\neffective_date=2023-07-29\nutc_offset_minutes=180\nexcise_percent=0\n'
+    body = head + 'pay_bill={bearer="business",bands=[[1,5000,10]]}'
+    shop.leader.view.tariffs = DatedTariffs.of([tariff_of(body.encode(), "")])
+    order = pay(shop.customer, shop.paybill, 1_000, reference="A")  # The fee would take the whole amount.
+    assert (await shop.submit(order)).operation.state == pb.STATE_FAILED
+    shop.town.document("biller", f"KES/paybill/{shop.paybill.number}", b'bearer = "customer"')
+    assert ending(await shop.submit(order)) == "pending"

@@ -7,23 +7,26 @@ import random
 from unittest.mock import Mock
 
 import pytest
+from kibubu.business.v1 import operations_pb2
 from kibubu.overdraft.v1 import overdraft_pb2 as pb
 from kibubu.payments.v1 import payments_pb2 as p
 from kibubu.raft.v1 import raft_pb2
 from kibubu.screens.v1 import screens_pb2
 from msgspec.structs import replace
 
+from kibubu_client.overdrafts import agree_to_borrow
 from node.ledger.columns import AccountFlag, AccountKind, Column
 from node.ledger.statuses import FraudDecision
 from node.products.overdraft import jobs, records, servicer
 from node.products.reversals.orders import propose_reversal
 from node.service.payments.pipeline import FAST_PATH_FROM
+from node.service.payments.quotes import quote_of
 from node.service.payments.stages.intake import order_of
 from node.servicers.screens import Quotes
 from node.storage.archive.catalog import ArchiveError
 from tests.service.leader import tariffs_with_stop
 from tests.service.one_node import PIN
-from tests.service.operations.shop import put_key
+from tests.service.operations.shop import pay, put_key
 from tests.service.outputs.audit.bank import AMINA
 from tests.service.payments.test_destinations import ShippedModel
 from tests.service.products.overdraft.lending import DAY_S, Lending, terms_for
@@ -452,3 +455,23 @@ async def test_ring_of_borrowers_gains_nothing_and_the_lender_loses_nothing(worl
         assert sum(world.town.balance(one.account) for one in ring) - debts_minor <= 30_000
         assert world.town.balance(world.lender.account) + debts_minor >= 10_000_000
     assert {pb.CHANGE_DRAWN, pb.CHANGE_REPAID} <= {one.overdraft.change for one in world.events()}
+
+
+@pytest.mark.parametrize("payee", ["shop", "friend", "agent"])
+async def test_a_businesss_request_never_borrows_whoever_it_pays(world, me, payee):
+    bank, is_withdrawal = world.bank, payee == "agent"
+    world.put_terms(('"pay_bill"]', '"pay_bill", "cash_out"]'))
+    key = put_key(bank.node, "duka", [(bank.agent if is_withdrawal else bank.shop).account])
+    purpose = {"purpose": operations_pb2.PURPOSE_WITHDRAWAL} if is_withdrawal else {}
+    order = pay(me, getattr(bank, payee), 50_000, **purpose)
+    submission = operations_pb2.Submission(credential=key, idempotency_key="1", order=order)
+    (answer,) = await bank.business.operations.submit_all([submission])
+    payment = p.Payment(
+        payment_id=bank.new_id(), kind=p.PAYMENT_KIND_PAY_REQUEST, payer_msisdn=me.phone, currency="KES",
+        original_payment_id=answer.operation.operation_id,
+    )  # fmt: skip
+    agree_to_borrow(payment, quote := quote_of(world.view, payment))
+    payment.borrow_max_minor, payment.borrow_fee_max_minor = 100_000, 100_000
+    outcome = await world.make(payment)
+    await bank.business.operations.writer.settle()
+    assert (quote.borrow_minor, outcome.status_name, outcome.borrowed_minor) == (0, "insufficient_funds", 0)
