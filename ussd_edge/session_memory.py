@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from kibubu_client.taxes import Taxes
 from ussd_edge.limits import DAY_S, RESUME_S_MAX, SESSION_S_MAX, SHOWN_SCREEN_S_MAX
-from ussd_edge.menu.answers import NOT_APPLIED, PROCESSING, SESSION_LOST, UNKNOWN, Answer, Offer
+from ussd_edge.menu.answers import MAY_BE_STOPPED, NOT_APPLIED, PROCESSING, SESSION_LOST, UNKNOWN, Answer, Offer
 from ussd_edge.menu.asks import AskDigest, AskInputResult, AskOffer, AskOfMemory
 from ussd_edge.menu.marks import InputResult, stoppable_s
 from ussd_edge.menu.paging import Screen
@@ -160,8 +160,8 @@ class DroppedSessions:
         context = "dropped", msisdn
         try:
             await (records.drop(context) if stored is None else records.put(context, stored, RESUME_S_MAX))
-            if stored is not None and (stored.recap or stored.tried):
-                await records.put(("result", msisdn), replace(stored, decided_inputs=len(path)), RESUME_S_MAX)
+            if stored is not None and (stored.recap or stored.tried or outcome == MAY_BE_STOPPED):
+                await records.put(("result", msisdn), replace(stored, inputs=stored.inputs or path[:-1]), RESUME_S_MAX)
         except StoreDownError:
             return
 
@@ -195,4 +195,4 @@ class DroppedSessions:
 
 def _is_later_step(result: StoredSession, unfinished: StoredSession) -> bool:
     is_same_session = replace(unfinished.origin, doubted_ms=result.origin.doubted_ms) == result.origin
-    return is_same_session and result.decided_inputs > len(unfinished.inputs)
+    return is_same_session and result.inputs[: len(unfinished.inputs)] == unfinished.inputs

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from node.ledger.columns import Column
+from tests.service.leader import Leader
 from tests.service.one_node import PIN
 from tests.ussd_edge.edge import SharedStore, running_edge
 from tests.ussd_edge.streets import FARE
@@ -167,3 +168,22 @@ async def test_airtels_dial_through_code_is_no_input_of_an_abandoned_session_wit
         await Airtel().journey(edge, *FARE)
         streets.pass_s(16)
         assert (await Airtel().dial(edge, "2*123456*70")).text.startswith("Pay KES 70.00")
+
+
+async def test_a_late_copy_does_not_hide_a_send_that_can_be_stopped(streets):
+    streets.town.lead(Leader(streets.town.node, stop_s=30))
+    async with streets.edge(SharedStore()) as edge:
+        phone = AfricasTalking()
+        await phone.journey(edge, "1", "0712000002", "500", PIN)
+        await replay(phone, edge, phone.sent[2])
+        assert "99 Stop" in (await AfricasTalking(session="next").dial(edge)).text
+
+
+async def test_an_earlier_result_does_not_hide_another_send_with_the_same_session_number(streets):
+    streets.town.lead(Leader(streets.town.node, stop_s=30))
+    async with streets.edge(SharedStore()) as edge:
+        await Safaricom().journey(edge, "1", "0712000002", "500", PIN, "99")
+        streets.pass_s(60)
+        await (again := Safaricom()).dial(edge, "1")
+        await keys(streets, edge, again, f"0712000003 500 {PIN}")
+        assert "goes to Achieng" in (await Safaricom(session="next").dial(edge)).text
