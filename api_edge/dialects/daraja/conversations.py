@@ -150,7 +150,7 @@ def balance_result(account: Account, now_ns: int) -> dict[str, str | int]:
 
 
 def status_result(original: Operation) -> dict[str, str | int]:
-    """Return a status query's result without the parties' names, because a context is neither encrypted nor erased."""
+    """Return a status query's result. A context is never erased, so `_of_enquiry` adds the parties' names later."""
     paid = original.transaction
     is_reversed = 0 < paid.amount_minor <= paid.returned_minor
     parameters: dict[str, str | int] = {

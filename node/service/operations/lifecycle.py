@@ -60,6 +60,27 @@ class OperationBatch(Draft):
         self.ended: set[bytes] = set()
         self.steps: dict[bytes, tuple[str, Next]] = {}  # each operation's business and next step
         self._open_before = open_before
+        self._replaced: list[tuple[int, bytes, tuple[str, Next] | None]] = []  # steps, with the writes made by then
+
+    def save(self, operation: Operation, step: Next, *, is_final: bool) -> None:
+        """Write an operation that was open, and plan its next step or its ending."""
+        operation_id = operation.operation_id
+        self.put_operation(operation, if_changed=True)
+        self._replaced.append((len(self._writes), operation_id, self.steps.get(operation_id)))
+        if is_final:
+            self.claim(stored.number_of(operation_id))  # Prevent any payment of it while its ending is being logged.
+            self.ended.add(operation_id)
+        self.steps[operation_id] = operation.business, _NOTHING if is_final else step
+
+    def rollback(self, savepoint: int) -> None:
+        """Also discard the steps of the discarded writes, or an approval that was rolled back would still pay."""
+        super().rollback(savepoint)
+        while self._replaced and self._replaced[-1][0] > savepoint:
+            _, operation_id, before = self._replaced.pop()
+            self.ended.discard(operation_id)
+            del self.steps[operation_id]
+            if before is not None:
+                self.steps[operation_id] = before
 
     def may_be_open(self, operation_id: bytes) -> bool:
         return operation_id in self._open_before or operation_id in self.opened
@@ -173,14 +194,10 @@ def _fail(operation: Operation, error: RefusedError) -> None:
 
 
 def _save(draft: OperationBatch, operation: Operation, step: Next, counted_minor: int) -> None:
-    operation_id, is_final = operation.operation_id, stored.is_final(operation)
+    is_final = stored.is_final(operation)
     if unspent_minor := counted_minor - operation.spending.amount_minor:
         name = _spending_key(operation)  # The amount goes back to the day on which it was counted.
         draft.put(SPENDING, name, draft.read_or_empty(SPENDING, name) - unspent_minor)
     if is_final:
         operation.end_time_ns, operation.wait = draft.now_ns, pb.WAIT_UNSPECIFIED
-    draft.put_operation(operation, if_changed=True)
-    if is_final:
-        draft.claim(stored.number_of(operation_id))  # Prevent any payment of it while its ending is being logged.
-        draft.ended.add(operation_id)
-    draft.steps[operation_id] = operation.business, _NOTHING if is_final else step
+    draft.save(operation, step, is_final=is_final)

@@ -123,7 +123,10 @@ class Operations:
             if isinstance(result, Exception):
                 answer.CopyFrom(refusal_for(result))
             elif result is not None:
-                self.show(*result)
+                try:
+                    self.show(*result)
+                except ArchiveError as error:
+                    answer.CopyFrom(refusal_for(error))
         return answers
 
     async def _store_slice(self, key: ApiKey, submission: Submission) -> None:

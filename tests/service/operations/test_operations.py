@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 from kibubu.business.v1 import operations_pb2 as pb
@@ -11,6 +12,7 @@ from kibubu.business.v1.common_pb2 import Credential
 from node.payments.tariffs import DatedTariffs, tariff_of
 from node.service.operations import operation_limits as limits
 from node.service.operations import stored
+from node.service.operations.personal_data import DETAILS
 from node.service.operations.stored import OPERATION
 from node.service.rpc.errors import QueueFullError
 from node.storage.archive.catalog import ArchiveError
@@ -163,3 +165,12 @@ async def test_a_request_is_priced_with_the_bearer_that_the_merchant_chose(shop)
     assert (await shop.submit(order)).operation.state == pb.STATE_FAILED
     shop.town.document("biller", f"KES/paybill/{shop.paybill.number}", b'bearer = "customer"')
     assert ending(await shop.submit(order)) == "pending"
+
+
+async def test_unreadable_details_fail_only_their_own_retry(shop, monkeypatch):
+    order = pay(shop.till, shop.customer)
+    old = {"idempotency_key": "old", "personal_context": pb.PersonalContext(payee="Amina")}
+    await shop.run(order, **old)
+    monkeypatch.setattr(DETAILS, "decode", Mock(side_effect=ArchiveError("the file is missing")))
+    answers = await shop.submit_all([shop.submission(order, **old), shop.submission(order)])
+    assert [*map(ending, answers)] == ["unknown_outcome", "pending"]

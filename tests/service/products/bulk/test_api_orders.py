@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 from kibubu.business.v1 import accounts_pb2, operations_pb2
@@ -10,6 +11,7 @@ from kibubu.business.v1 import accounts_pb2, operations_pb2
 from node.ledger.columns import AccountKind
 from node.products.bulk.rules import PART_ROWS_MAX
 from node.service import limits
+from node.service.operations.stored import Draft
 from tests.service.operations.instruments import DAY_S, batch, order, read, recycle, row
 from tests.service.operations.shop import Shop, ending, named
 
@@ -108,3 +110,13 @@ async def test_a_late_approval_fails_and_the_batch_expires(shop):
     shop.town.pass_time(shop.leader, 30 * DAY_S)
     assert await decide(shop, submitted) == "wrong_state"
     assert (ending(await shop.later(submitted)), shop.gained(shop.customer)) == ("expired", 0)
+
+
+@pytest.mark.parametrize("yes", [True, False])
+async def test_a_decision_that_is_rolled_back_leaves_its_batch_waiting(shop, monkeypatch, yes):
+    submitted = await shop.run(batch(row(shop.customer)))
+    with monkeypatch.context() as faulty:
+        faulty.setattr(Draft, "put_details", Mock(side_effect=ValueError))
+        assert await decide(shop, submitted, yes=yes) == "unavailable"
+    assert (ending(await shop.later(submitted)), shop.gained(shop.customer)) == ("pending", 0)
+    assert ending(await shop.later(submitted, 30 * DAY_S)) == "expired"
