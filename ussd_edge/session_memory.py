@@ -171,7 +171,7 @@ class DroppedSessions:
             stored = await self._records.get(("dropped", msisdn), StoredSession, RESUME_S_MAX)
             if stored is not None and not (stored.recap or stored.tried):
                 result = await self._records.get(("result", msisdn), StoredSession, RESUME_S_MAX)
-                stored = result if result is not None and _is_later_step(result, stored) else stored
+                stored = result if result is not None and _continues(result, stored) else stored
         except StoreDownError:
             return None
         if stored is None or (stored.origin.has_id_of(origin) and not origin.follows_ms):
@@ -193,6 +193,6 @@ class DroppedSessions:
             return False
 
 
-def _is_later_step(result: StoredSession, unfinished: StoredSession) -> bool:
+def _continues(result: StoredSession, unfinished: StoredSession) -> bool:
     is_same_session = replace(unfinished.origin, doubted_ms=result.origin.doubted_ms) == result.origin
     return is_same_session and result.inputs[: len(unfinished.inputs)] == unfinished.inputs

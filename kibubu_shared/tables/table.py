@@ -33,7 +33,7 @@ class ReadOptions:
     sheet: str = ""
     names_flags: bool = True  # whether error messages may suggest command-line flags
     allows_other_sheets: bool = True  # whether a sheet may be left unread, although the user has chosen none
-    fills_merged: bool = False  # whether a merged cell applies to all its lines; for a payout, it may be their total
+    fills_merged: bool = False  # whether a merged cell applies to each of its rows, instead of being their total
 
 
 AS_FOUND = ReadOptions()

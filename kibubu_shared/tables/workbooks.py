@@ -30,6 +30,7 @@ _NO_VALUE = re.compile(rb'<c r="(\w+)"(?: s="\d+"| t="n")*><f[^<]*</f>(?:<v ?/>|
 _READ_WHOLE = ("xl/styles.xml", "xl/workbook.xml", "[Content_Types].xml")
 _MERGED = re.compile(rb'mergeCell ref="([A-Z]{1,3})([0-9]{1,7}):[A-Z]{1,3}([0-9]{1,7})"')
 _LITERAL = re.compile(r'"[^"]*"|\\.')  # text that a number format shows as it is
+_REPEATED_CHARACTERS_MAX = 200  # a longer merged cell is a note, and repeating it would be slow
 Merges = dict[tuple[int, int], int]  # the last line of each merged cell, by its first line and its column's index
 _SHOWN_CURRENCY = re.compile(r'\[\$([A-Z]{3})[\]-]|"([A-Z]{3}) ?"')
 
@@ -56,12 +57,14 @@ def _filled_down(lines: Iterable[Cells], merges: Merges) -> Iterator[Cells]:
     """Repeat the text of each merged cell in the lines that it covers, unless a line is otherwise empty."""
     above: dict[int, tuple[int, str]] = {}
     for number, cells in lines:
-        if any(cells):
+        if any(map(str.strip, cells)):
             for at, (last, text) in above.items():
                 if number <= last:
                     cells.extend([""] * (at + 1 - len(cells)))
                     cells[at] = text
-            above |= {at: (merges[number, at], text) for at, text in enumerate(cells) if (number, at) in merges}
+            for at, text in enumerate(cells):
+                if (number, at) in merges and len(text) <= _REPEATED_CHARACTERS_MAX:
+                    above[at] = merges[number, at], text
         yield number, cells
 
 
@@ -76,20 +79,29 @@ class _TableParser(HTMLParser):
         self._spanned = 0  # the further columns that the last cell covers
         self._covered: dict[int, int] = {}  # by column: the last row that a cell from above covers
         self.merges: Merges = {}
+        self._of_section: list[tuple[int, int]] = []  # the keys of the current section's merges
 
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
         tag = tag.removeprefix("ss:")
         if tag in _ROWS:
+            if "ss:index" in dict(attrs):  # Excel has omitted empty rows.
+                self._end_merges()
             self.rows.append([])
             self._cell, self._spanned = None, 0
         elif tag in _CELLS and self.rows:
             self._start_cell({name: int(value) for name, value in attrs if value and _is_small_number(value)})
         elif tag in ("table", "tbody", "tfoot"):
-            self._covered.clear()
+            self._end_merges()
         elif tag in _HIDDEN:
             self._cell = None
         elif tag in ("br", "p", "div"):
             self.handle_data(" ")
+
+    def _end_merges(self) -> None:
+        while self._of_section:
+            first = self._of_section.pop()
+            self.merges[first] = min(self.merges[first], len(self.rows))
+        self._covered.clear()
 
     def _start_cell(self, numbers: dict[str, int]) -> None:
         row, number = self.rows[-1], len(self.rows)
@@ -104,9 +116,13 @@ class _TableParser(HTMLParser):
         self._cell, self._spanned = row[-1], max(numbers.get("colspan", 1) - 1, numbers.get("ss:mergeacross", 0))
         if below := max(numbers.get("rowspan", 1) - 1, numbers.get("ss:mergedown", 0)):
             self.merges[number, at] = number + below
+            self._of_section.append((number, at))
+        if numbers.get("rowspan", 1) > 1:  # Excel's XML gives the index of the cells beside a merged one instead.
             self._covered |= dict.fromkeys(range(at, min(at + self._spanned, limits.COLUMNS_MAX) + 1), number + below)
 
     def handle_endtag(self, tag: str) -> None:
+        if tag == "thead":
+            self._end_merges()
         if tag.removeprefix("ss:") in (*_CELLS, *_ROWS, "table"):
             self._cell = None
 

@@ -74,7 +74,7 @@ _OF_TARIFF: Readers = {
     Column("utc_offset_minutes"): lambda text: values.whole(text, OFFSET_MINUTES_MIN, OFFSET_MINUTES_MAX),
 }
 _OF_KIND: Readers = {
-    Column("bearer", "fee bearer, paid by, borne by"): str.lower,
+    Column("bearer"): str.lower,
     Column("customer_percent"): _percent,
     Column("stop_s"): lambda text: values.whole(text, 0, 120),
     Column("rounding", "arrondi, arredondamento"): _key,
@@ -127,7 +127,7 @@ def tariff_content(table: Table) -> tuple[dict[str, Any], dict[str, int]]:
 
 def _check_rate_unit(table: Table) -> None:
     title = table.header.titles[table.places[_RATE]] if _RATE in table.places else ""
-    if _OTHER_RATE_UNIT.search(name_and_unit(title)[1]) or "‰" in title:
+    if "%" not in title and (_OTHER_RATE_UNIT.search(name_and_unit(title)[1]) or "‰" in title):
         raise TableError(f"line {table.header.line}: column {quoted(title)} must hold percentages, such as 0.75%")
 
 
@@ -241,7 +241,7 @@ _TABLE_SUFFIXES = (".csv", ".tsv", ".txt", ".xlsx", ".xlsm", ".xls", ".ods")
 _AS_TABLE = {"tariff": (TARIFF_COLUMNS, tariff_content), "tiers": (TIER_COLUMNS, tiers_content)}
 _FIELD = re.compile(r"(?:[a-z_.]+\[[0-9]+\])+|\b[\w.]+(?=: is not a kind of payment)")
 _NUMBER = re.compile(r"(?:[A-Za-z]{3} ?)?[0-9][0-9., ]*(?:%|/[=-]| ?[A-Za-z]{3})?")
-_ROUNDING = ("up", "down")
+_SETTINGS = {"up": "a rounding", "down": "a rounding", "business": "a fee's bearer", "shared": "a fee's bearer"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -288,9 +288,8 @@ def _check_unread(table: Table, ours: str) -> None:
     """Refuse an unknown column that holds numbers, because a misspelt title would silently drop a limit or a fee."""
     for at, title in table.unread().items():
         cells = [cell for line in table.lines for cell in line.cells[at : at + 1]]
-        has_numbers = any(map(_is_amount, cells))
-        if has_numbers or any(cell.lower() in _ROUNDING for cell in cells):
-            what = "numbers" if has_numbers else "a rounding"
+        setting = next((_SETTINGS[cell.lower()] for cell in cells if cell.lower() in _SETTINGS), "")
+        if what := "numbers" if any(map(_is_amount, cells)) else setting:
             rule = f"holds {what} but is not a known column: remove it, or rename it to one of {ours}"
             raise TableError(f"line {table.header.line}: column {quoted(title)} {rule}")
 

@@ -60,7 +60,8 @@ class OperationBatch(Draft):
         self.ended: set[bytes] = set()
         self.steps: dict[bytes, tuple[str, Next]] = {}  # each operation's business and next step
         self._open_before = open_before
-        self._replaced: list[tuple[int, bytes, tuple[str, Next] | None]] = []  # steps, with the writes made by then
+        # For each save: the savepoint after it, the operation's ID and its previous step.
+        self._replaced: list[tuple[int, bytes, tuple[str, Next] | None]] = []
 
     def save(self, operation: Operation, step: Next, *, is_final: bool) -> None:
         """Write an operation that was open, and plan its next step or its ending."""

@@ -79,6 +79,7 @@ def test_every_way_of_saving(tmp_path: Path, way: str) -> None:
         ),
         ("tariff", RATES.replace("percent", "Rate (bps)"), "must hold percentages"),
         ("tariff", RATES.replace("percent", "Rate (‰)"), "must hold percentages"),
+        ("tariff", RATES.replace("bearer", "paid by"), "column 'paid by' holds a fee's bearer"),
         ("tariff", RATES.replace("rounding", "roundng"), "column 'roundng' holds a rounding"),
         ("tariff", RATES.replace("tax kinds", "tax kind"), "line 6, tax_kinds: missing"),
         ("tariff", RATES.replace("Tax VAT", ""), "line 6, tax_account: must be empty"),
@@ -112,7 +113,7 @@ def test_toml_as_windows_saves_it_under_any_name(tmp_path: Path, way: str) -> No
 
 
 BANDS = [
-    ["kind", "from", "to", "fee", "percent", "fee bearer", "currency", "date", "excise", "label", "cap"],
+    ["kind", "from", "to", "fee", "percent", "bearer", "currency", "date", "excise", "label", "cap"],
     ["pay till", 1, 1000, 1, 0.75, "business", "KES", "2026-12-01", 15, "Band 1", 50],
     ["pay till", 1001, 100_000, 2, 0.75, "business", "KES", "2026-12-01", 15, "Band 2", 50],
 ]
@@ -138,15 +139,31 @@ def merged_page(path, span):
     path.write_text("<table><tr>" + "<tr>".join(rows))
 
 
+def merged_xml(path, title):
+    head = "".join(f"<Cell>{cell}</Cell>" for cell in BANDS[0])
+    first = "".join(f'<Cell ss:MergeDown="{int(at in MERGED)}">{cell}</Cell>' for at, cell in enumerate(BANDS[1]))
+    second = "".join(f'<Cell ss:Index="{at + 1}">{cell}</Cell>' for at, cell in enumerate(BANDS[2]) if at not in MERGED)
+    path.write_text(f'<Table>{title}<Row ss:Index="3">{head}</Row><Row>{first}</Row><Row>{second}</Row></Table>')
+
+
 @pytest.mark.parametrize(
     ("write", "how"),
     [
         *((merged_workbook, number_format) for number_format in ("General", '0.00"%"', r"0.00\%", '0.00" %"')),
-        *((merged_page, span) for span in ("rowspan=2", 'ss:MergeDown="1"')),
+        (merged_page, "rowspan=2"),
+        (merged_xml, ""),
+        (merged_xml, '<Row><Cell ss:MergeAcross="1" ss:MergeDown="1">Tariff</Cell></Row>'),
     ],
 )
 def test_merged_cells_and_a_literal_percent_sign_mean_what_they_show(tmp_path, write, how):
     write(path := tmp_path / "tariff.xls", how)
     clean = saved(tmp_path, "\n".join(",".join(map(str, row)) for row in BANDS))
     assert read_document("tariff", path).body == read_document("tariff", clean).body
-    assert b'bearer = "business"' in read_document("tariff", path).body
+
+
+@pytest.mark.parametrize("between", ["<tbody>", "</thead>", "</table><table>"])
+def test_a_rowspan_ends_with_its_section(tmp_path, between):
+    rows = ["".join(f"<td rowspan={span}>{cell}" for cell in row) for row, span in zip(BANDS, (2, 1, 1), strict=True)]
+    (path := tmp_path / "tariff.xls").write_text(f"<table><thead><tr>{rows[0]}{between}<tr>{rows[1]}<tr>{rows[2]}")
+    clean = saved(tmp_path, "\n".join(",".join(map(str, row)) for row in BANDS))
+    assert read_document("tariff", path).body == read_document("tariff", clean).body
