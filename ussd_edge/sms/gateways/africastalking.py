@@ -43,7 +43,6 @@ class AfricasTalkingSms:
         self._url = URL(url)
         self._form = urlencode({"username": username, "bulkSMSMode": "1"} | ({"from": sender} if sender else {}))
         self._failed_phones: set[str] = set()  # the phones that failed since the last accepted message
-        self._is_sender_known = False  # whether the provider has accepted any message with this sender ID
         self._logs_message_ids = logs_message_ids
         headers = {"apiKey": api_key, "Accept": "application/json", "Content-Type": _FORM}
         self._http = open_session(
@@ -62,15 +61,13 @@ class AfricasTalkingSms:
         if not HTTPStatus.OK <= answer.status < HTTPStatus.MULTIPLE_CHOICES:
             raise _http_error(answer)
         code, message_id = _result_in(content)
-        # A sender that has worked before may be unknown to one network only, and must not hold up the other networks.
-        if code == _INVALID_SENDER and not self._is_sender_known:
-            raise SmsOutageError(f"status code {code}: the provider does not accept gateway.sender")
+        if code == _INVALID_SENDER:  # It may be unknown to one network only, and must not hold up the others.
+            raise SmsFailedError(f"status code {code}: the provider does not accept gateway.sender for this number")
         if code in _PERMANENT or (code in _UNDELIVERED and self._is_isolated_failure(sms.msisdn)):
             raise interface.SmsRefusedError(f"status code {code}")
         if code not in _ACCEPTED:
             raise (SmsOutageError if code == _NO_CREDIT else SmsFailedError)(f"status code {code}")
         self._failed_phones.clear()
-        self._is_sender_known = True
         if self._logs_message_ids:
             _log.info("SMS %s has the provider's message ID %s", sms.id, message_id)
 

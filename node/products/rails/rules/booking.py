@@ -246,6 +246,7 @@ def refund_event(view: LedgerView, put: raft_pb2.PutDocument) -> feed_pb2.Event 
     side = "debit" if int(last.record["debit_account"]) == payment.payer_account else "credit"
     found = StoredPayments(view).described(stored)
     found.outcome.wait_until_ns = 0
+    found.outcome.duplicate = follow_up.is_contradicted  # Staff have settled a difference after the refund.
     event = feed_pb2.PaymentEvent(
         payment=found.payment,
         outcome=found.outcome,

@@ -13,6 +13,7 @@ from kibubu_shared.admin.reconciliation import matching
 from kibubu_shared.admin.reconciliation.statement import Line
 from node.ledger import ruleset
 from node.ledger.columns import AccountFlag
+from node.outputs.feed.events import FeedReader
 from node.products.rails.rules import books
 from node.service.payments.screening import name_marks
 from node.service.supervision import Jobs
@@ -319,3 +320,13 @@ async def test_lost_credit_is_booked_once_even_if_the_partner_repeats_it(hub, pa
     assert (hub.available(payee), await hub.differences()) == (before + PRICE, [])
     assert (await hub.receive(amount_minor=PRICE, digest=b"x", identifiers={"sender": "BANK"})).is_repeat
     assert hub.available("hub") == -PRICE
+
+
+async def test_a_settlement_after_a_refund_does_not_report_the_refund_again(hub):
+    await pay(hub, 1, pb.OUTCOME_SETTLED)
+    await hub.report(1, pb.OUTCOME_REVERSED, partner="hub")
+    await hub.wait(60)
+    await hub.settle(await hub.reconcile([line(hub, 1)]), by="customer")
+    reader = FeedReader(hub.node.store, hub.leader.view)
+    page = reader.read(1, 0, hub.node.store.applied_position, payments=True, transfers=False, notices=True)
+    assert [one.payment.outcome.duplicate for one in page.events if one.payment.is_reversed] == [False, True]

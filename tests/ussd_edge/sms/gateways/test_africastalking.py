@@ -84,13 +84,13 @@ async def test_a_text_in_the_provider_s_form(provider: Provider, http: AfricasTa
         (taken(406), SmsRefusedError),
         (taken(405), SmsOutageError),  # an empty account is filled again
         *((taken(code), SmsRefusedError) for code in (401, 500, 501, 502)),
-        (taken(402), SmsOutageError),
+        (taken(402), SmsFailedError),
         ((429, b""), SmsTooFastError),
         ((501, b""), SmsFailedError),
         ((502, taken(502)[1]), SmsOutageError),
         ((500, b"oops"), SmsFailedError),
         ((401, b"The supplied authentication is invalid"), SmsOutageError),
-        ((201, b'{"SMSMessageData": {"Message": "InvalidSenderId", "Recipients": []}}'), SmsOutageError),
+        ((201, b'{"SMSMessageData": {"Message": "InvalidSenderId", "Recipients": []}}'), SmsFailedError),
         ((201, b'{"SMSMessageData": {"Message": "Sent to 0/1", "Recipients": []}}'), SmsFailedError),
         ((201, b"<html>"), SmsFailedError),
         ((201, b"[1]"), SmsFailedError),
@@ -113,8 +113,7 @@ async def test_what_the_provider_may_say(
 async def test_a_sender_that_one_network_refuses_holds_up_no_other_text(
     provider: Provider, http: AfricasTalkingSms
 ) -> None:
-    provider.answers.extend([taken(), taken(402)])
-    await http.send(SMS)
+    provider.answers.append(taken(402))  # After a restart, such messages are the oldest, and go first.
     with pytest.raises(SmsFailedError) as caught:
         await http.send(SMS)
     assert caught.type is SmsFailedError
