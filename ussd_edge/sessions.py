@@ -107,8 +107,9 @@ class StoredSession(Struct, frozen=True, gc=False):
     recap: str = ""  # the result of its payment
     is_repeated: bool = False  # its screen was shown again, and an input was ignored
     last: LastInput | None = None
+    # For a gateway that sends whole paths and may reuse session IDs:
     decided_inputs: int = 0  # the length of the longest path that reached a PIN or ended
-    decided_ns: int = 0  # the ledger's time of the last payment or refusal, if the session's ID may be reused
+    decided_ns: int = 0  # the ledger's time of the last payment or refusal
 
 
 def load_key(path: Path) -> bytes:

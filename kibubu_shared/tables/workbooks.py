@@ -77,7 +77,7 @@ class _TableParser(HTMLParser):
         self._cell: list[str] | None = None
         self._cells_total = 0
         self._spanned = 0  # the further columns that the last cell covers
-        self._covered: dict[int, int] = {}  # by column: the last row that a cell from above covers
+        self._covered: dict[int, int] = {}  # for each column, the last row that a cell from above covers
         self.merges: Merges = {}
         self._of_section: list[tuple[int, int]] = []  # the keys of the current section's merges
 

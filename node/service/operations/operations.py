@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import hmac
+import logging
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from functools import lru_cache, partial
@@ -40,6 +41,7 @@ from node.service.rpc.raft_waits import ReadBarrier
 from node.service.settings.key_ring import KeyRing
 from node.storage.archive.catalog import ArchiveError
 
+_log = logging.getLogger("kibubu.service")
 T = TypeVar("T")
 _Shown = tuple[Operation, ApiKey]  # an operation, and the key to which it is shown
 _COPIED = (  # the fields that an operation takes from its submission, with their maximum lengths
@@ -257,6 +259,7 @@ class Operations:
 
 def refusal_for(error: Exception) -> Answer:
     if isinstance(error, ArchiveError):  # The request may be the retry of a payment whose operation is archived.
+        _log.error("an operation cannot be read: %s", error)
         return Answer(refusal=_UNREADABLE)
     return Answer(refusal=error.refusal if isinstance(error, RefusedError) else _FAULT)
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from typing import Any
 
 from kibubu.business.v1 import operations_pb2 as pb
@@ -19,8 +18,6 @@ from node.service.rpc.codec import check_count
 from node.service.rpc.guard import Guard, Servicer, leader_only
 from node.service.rpc.raft_waits import ReadBarrier
 from node.storage.archive.catalog import ArchiveError
-
-_log = logging.getLogger("kibubu.service")
 
 
 class OperationsServicer(Servicer, operations_pb2_grpc.OperationsServiceServicer):
@@ -45,10 +42,7 @@ class OperationsServicer(Servicer, operations_pb2_grpc.OperationsServiceServicer
         try:
             key = key_of(self._keys, lookup.credential)
             return pb.Answer(operation=self._operations.show(self._reading.get(key, lookup), key))
-        except RefusedError as error:
-            return pb.Answer(refusal=error.refusal)
-        except ArchiveError as error:  # The call's other lookups may be other businesses'.
-            _log.error("an operation cannot be read: %s", error)
+        except (RefusedError, ArchiveError) as error:  # The call's other lookups may be other businesses'.
             return refusal_for(error)
 
     async def ListOperations(self, request: pb.ListOperationsRequest, context: Any) -> pb.ListOperationsResponse:

@@ -167,10 +167,11 @@ async def test_a_request_is_priced_with_the_bearer_that_the_merchant_chose(shop)
     assert ending(await shop.submit(order)) == "pending"
 
 
-async def test_unreadable_details_fail_only_their_own_retry(shop, monkeypatch):
+async def test_unreadable_details_fail_only_their_own_retry(shop, monkeypatch, caplog):
     order = pay(shop.till, shop.customer)
     old = {"idempotency_key": "old", "personal_context": pb.PersonalContext(payee="Amina")}
     await shop.run(order, **old)
     monkeypatch.setattr(DETAILS, "decode", Mock(side_effect=ArchiveError("the file is missing")))
     answers = await shop.submit_all([shop.submission(order, **old), shop.submission(order)])
     assert [*map(ending, answers)] == ["unknown_outcome", "pending"]
+    assert "the file is missing" in caplog.text
